@@ -1,4 +1,4 @@
-//! Tests that the command line and the admin port serve a cluster which runs another application than the ledger.
+//! Tests that the command line and the admin port serve a cluster that runs an application other than the ledger.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -96,7 +96,7 @@ fn get(address: SocketAddr, path: &str) -> String {
     page
 }
 
-/// A cluster of one node, which has counted to three.
+/// A cluster of one node, whose counter application has counted to three.
 struct Running {
     node: Supervisor,
     port: AdminPort,

@@ -133,7 +133,7 @@ fn batches_fit_the_rate_and_few_samples_give_no_percentile() {
     for tag in ["client.e2e", "client.lag", "client.outside"] {
         assert_eq!(log.matches(&format!("Tag={tag},")).count(), 3, "{tag}");
     }
-    // A second in which the machine stalls has no samples of the servers.
+    // If the machine stalls for a second, that second has no samples from the servers.
     assert!(log.matches("Tag=persist,").count() > 1 && log.matches("Tag=hiccup,").count() > 1);
     let output = bench(base.path(), &format!("{flags} --batch 200"));
     let text = String::from_utf8_lossy(&output.stdout);

@@ -453,8 +453,8 @@ fn a_load_reads_a_socket_that_is_silent_for_longer_than_other_files_may_be() {
         .stdout(Stdio::piped())
         .spawn();
     drop(command);
-    // Stall the command's input. The command never writes to this socket, so the read must time out
-    // unless the command has exited.
+    // Stall the command's input. The command never writes to this socket, so the test's read must time out unless the
+    // command has exited.
     ours.set_read_timeout(Some(Duration::from_secs(12)))
         .expect("it is open");
     assert!(std::io::Read::read(&mut ours, &mut [0]).is_err());
@@ -543,7 +543,7 @@ fn a_status_is_explained_by_its_name() {
 #[test]
 fn the_checks_of_a_long_file_span_its_parts() {
     let bank = Bank::open();
-    // The 33,000 rows in the middle put the first row and the last one into different parts.
+    // The 33,000 rows in the middle make the first row and the last row fall into different parts of the load.
     let middle = String::from_iter((100..33_100).map(|id| format!("{id},4,5,1,2,,\n")));
     let load = |first: &str, last: &str| {
         let header = "id,debit,credit,amount,ledger,flags,pending_id";

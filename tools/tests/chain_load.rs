@@ -40,8 +40,10 @@ pub(crate) fn credits_in(client: &mut Client, group: u32) -> u128 {
     payee.credits_posted.get()
 }
 
-/// Opens the accounts, and pays one chain after another while `change` runs. Returns the number of chains.
-/// `change` gets a function that waits for further chains, and returns how many were paid before.
+/// Opens the accounts, and pays one chain after another while `change` runs.
+///
+/// Returns the number of chains. `change` receives a function that waits until further chains are paid, and that
+/// returns the number of chains paid before the call.
 pub(crate) fn while_paying(ledger: &LedgerClient, change: impl FnOnce(&dyn Fn() -> u128)) -> u128 {
     let accounts = (0..GROUPS)
         .map(payee_in)

@@ -124,8 +124,8 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
         "only 10 changes",
     );
 
-    // The ledger grows past the readers' cursors again. Change 19 is the same failed id as before,
-    // although earlier changes differ.
+    // The ledger grows past the readers' cursors again. Change 19 records the same failed id as before, although
+    // earlier changes differ.
     pay(&[transfers(101, 9), failing, transfers(201, 5)].concat());
     signal(sleeper.id(), "-CONT");
     assert_ahead(sleeper.wait_with_output(), "up to number 19 are not those");

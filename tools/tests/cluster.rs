@@ -24,13 +24,13 @@ use crate::processes::{
 };
 use crate::shell::{Shell, words};
 
-/// The variables with which a node notices a failure soon, and leaves the processor to other tests.
+/// The environment variables that make a node notice a failure soon, and leave the processor to other tests.
 pub(crate) const TIMERS: [(&str, &str); 2] = [
     ("QUORATE_ELECTION_TIMEOUT", "250ms"),
     ("QUORATE_AWAKE_US", "0"),
 ];
 
-/// The flags of a node with a store that keeps as little as possible on its disk.
+/// The flags that make a node with an object store keep as little as possible on its own disk.
 pub(crate) const EVICTING: &str = "--cold-disk 1 --snapshot-after 64KiB --log-keep 1MiB";
 
 /// Returns the driver that a node chooses on this machine: glommio, unless io_uring is forbidden.
@@ -97,7 +97,7 @@ impl Builder {
         self
     }
 
-    /// Gives each node a gateway. A start then waits until that is open.
+    /// Gives each node a gateway. Starting a node then waits until its gateway is open.
     pub(crate) fn with_gateways(mut self) -> Self {
         self.has_gateways = true;
         self
@@ -277,8 +277,10 @@ impl Cluster {
         client(&self.layout(), identity)
     }
 
-    /// Waits until the first node has evicted old history from its disk. A chapter stays there while a
-    /// snapshot needs it, so the log grows meanwhile, and the node should have [`EVICTING`].
+    /// Waits until the first node has evicted old history from its disk.
+    ///
+    /// A chapter stays on the disk while a snapshot needs it, so this function keeps writing to the log to cause new
+    /// snapshots. The node should run with [`EVICTING`].
     #[track_caller]
     pub(crate) fn await_eviction(&self) {
         let mut client = self.client(u128::MAX);
@@ -288,8 +290,10 @@ impl Cluster {
         });
     }
 
-    /// Fills the log of group 0 until the first node has dropped all entries that it has now, and the
-    /// file that has them. A node that starts finds every entry in the files that remain.
+    /// Writes to the log of group 0 until the first node has dropped all its current entries, and the file that holds
+    /// them.
+    ///
+    /// The file must go too, because a starting node finds every entry in the files that remain.
     #[track_caller]
     pub(crate) fn truncate_log(&self) {
         let mut client = self.client(u128::MAX);
@@ -304,7 +308,7 @@ impl Cluster {
             lengthen_log(&mut client, 1_000_000);
             self.group(0)["log_first"].as_u64() > Some(newest + 1)
         });
-        // A start skips the dropped files only if the header of a later file says that they are dropped.
+        // A starting node skips the dropped files only if the header of a later file says that they are dropped.
         (0..5).for_each(|_| lengthen_log(&mut client, 1_000_000));
     }
 

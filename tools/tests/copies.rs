@@ -48,7 +48,7 @@ fn change(cluster: &Cluster, flags: &str) -> Value {
     operator(cluster).json(&format!("cluster members --timeout 2m {flags}"))
 }
 
-/// Formats a node, and returns it as `--add` takes it.
+/// Formats a node, and returns the value for `--add` that names it.
 fn format_to_join(cluster: &Cluster, node: usize) -> String {
     let peer = cluster.address(cluster.running().next().expect("a node runs"));
     let (id, address) = (node + 1, cluster.address(node));
@@ -58,7 +58,7 @@ fn format_to_join(cluster: &Cluster, node: usize) -> String {
     format!("{id}={address}")
 }
 
-/// Formats and starts a node, and returns it as `--add` takes it.
+/// Formats and starts a node, and returns the value for `--add` that names it.
 fn join(cluster: &mut Cluster, node: usize, flags: &str) -> String {
     let named = format_to_join(cluster, node);
     start(cluster, node, flags);
@@ -218,7 +218,7 @@ fn a_move_that_an_accepted_loss_has_discarded_does_not_return_with_an_old_disk()
     let new = format_to_join(&cluster, 3);
     cluster.start(3, "--location one");
     await_port(cluster.address(3));
-    // A clean stop records that the founding is committed.
+    // A clean stop records that the cluster's founding entry is committed.
     operator(&cluster).json("cluster upgrade");
     cluster.stop(&[2]);
     change(&cluster, &format!("--copies 3 --add {new}"));
@@ -246,8 +246,8 @@ fn a_move_that_an_accepted_loss_has_discarded_does_not_return_with_an_old_disk()
 #[test]
 fn an_impossible_assignment_is_refused_with_its_cause_and_changes_nothing() {
     let mut cluster = founded(4);
-    // The client checks a durability demand against the cluster's present members, and not against those at its
-    // start.
+    // The client checks a durability demand against the cluster's present members, not against the members at the time
+    // when it connected.
     let client = LedgerClient::connect_by_name(CLUSTER, &[cluster.address(0).into()], None)
         .expect("a client");
     let before = holders(&change(&cluster, "--copies 2"));

@@ -9,8 +9,10 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::cluster::Cluster;
 use crate::processes::{CLUSTER, count_found, create_accounts, transfers, until};
 
-/// Prepares these transfers in a group as the part of a transaction, which the group with the address
-/// `decider` decides. That group never hears of it.
+/// Prepares these transfers in a group as its part of a cross-group transaction.
+///
+/// The transaction names the group at `decider` as the one that decides whether it commits, but that group is never
+/// told of it.
 #[track_caller]
 pub(crate) fn abandon(
     client: &mut Client,

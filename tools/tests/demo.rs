@@ -14,8 +14,8 @@ use crate::http::{flagged, transfer};
 use crate::interrupted::processes_of;
 use crate::processes::{output_of, quorate, signal, until};
 
-/// Takes the lock that gives one test at a time the demo's default ports, which the README names. Tests
-/// may be separate processes, so they lock a file that all of them know.
+/// Takes the lock for the demo's default ports, which the README names, so that only one test uses them at a time.
+/// Tests may be separate processes, so they lock a file that all of them know.
 pub(crate) fn usual_ports() -> File {
     let file = File::open(env!("CARGO_BIN_EXE_quorate")).expect("it was built");
     file.lock().expect("a file can be locked");
@@ -88,8 +88,8 @@ impl Demo {
         address.parse().expect("an address")
     }
 
-    /// Carries out the three commands that the demo's welcome text suggests, and returns the transfers
-    /// of the first.
+    /// Carries out the three commands that the demo's welcome text suggests, and returns the transfers that the first
+    /// command lists.
     fn try_commands(&self) -> Value {
         let commands = self
             .welcome

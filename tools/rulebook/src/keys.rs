@@ -68,7 +68,7 @@ pub fn signatures_text(signatures: &[Signature]) -> String {
 /// Reads a file of signatures. Approvers who sign separately may concatenate their files in any order.
 ///
 /// # Errors
-/// Returns the number of the first line that is no signature, or that is one too many.
+/// Returns the number of the first line that is not a signature, or that exceeds the limit on signatures.
 pub fn parse_signatures(bytes: &[u8]) -> Result<Vec<Signature>, usize> {
     let mut all = Vec::new();
     for (text, line) in decode(bytes)

@@ -1,4 +1,4 @@
-//! `quorate demo` runs a sample bank on temporary nodes, and takes commands that inject failures and end them.
+//! `quorate demo` runs a sample bank on temporary nodes, and takes commands that inject and heal failures.
 
 mod customers;
 mod test_ledger;
@@ -88,7 +88,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         return Err(failed(io::Error::other(cause)));
     }
     match demo.and_then(|demo| converse(demo, &commands, &stopped)) {
-        // A signal from a terminal also reaches the nodes, so their end may be noticed first.
+        // A signal from a terminal also reaches the nodes, so the demo may first fail because a node has exited.
         Err(error) if !stopped.load(Ordering::Relaxed) => Err(refusal::of_bench(&error)),
         _ => Ok(Answer::done(
             "The nodes have ended, and their folder is removed.\n".to_owned(),
@@ -102,7 +102,7 @@ fn commands() -> io::Result<Receiver<String>> {
     let read = move || {
         let (stdin, own) = (io::stdin(), rustix::process::getpgrp());
         loop {
-            // The terminal would suspend a process in the background that reads from it.
+            // The terminal would suspend a background process that reads from it.
             if rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != own) {
                 polling::pause(LOOK);
                 continue;

@@ -64,7 +64,7 @@ fn unknown(code: &str) -> Failure {
     }
 }
 
-/// The statuses with one name, which accounts, transfers and credit limits may each have.
+/// All statuses with one name. Accounts, transfers and credit limits may each have a status of that name.
 #[derive(Serialize)]
 struct Statuses {
     schema_version: u32,

@@ -107,7 +107,7 @@ struct ExportReport {
     accounts: u64,
     /// The number of transfers and expiries that are new in the folder.
     transfers: u64,
-    /// The number of rows whose loss an operator has accepted, by group. They are missing from the
+    /// The number of lost rows in each group, if an operator has accepted the loss. These rows are missing from the
     /// export unless they were exported before the loss.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     rows_lost: BTreeMap<u64, u64>,
@@ -224,8 +224,8 @@ impl ExportRun<'_> {
         Ok(self.report)
     }
 
-    /// Fails if the data residency rules do not list this machine's site, or forbid files in clear. The rules
-    /// are read from group 0, so `source` must have that group.
+    /// Fails if the data residency rules do not list this machine's site, or forbid unencrypted files. The rules are
+    /// read from group 0, so `source` must have that group.
     fn check_residency(&self, source: &mut impl Source) -> Result<(), Failure> {
         let demands = rules_if_readable(stored::copy_demands(source), &self.arguments.nodes)?;
         let own = self
@@ -272,7 +272,7 @@ impl ExportRun<'_> {
         Err(Failure::new(&disk::EXPORT_IN_CLEAR, cause, "--out"))
     }
 
-    /// Returns whether `--out` is on an encrypted volume, or the operator has said that it need not be.
+    /// Returns whether `--out` is on an encrypted volume, or the operator has waived that requirement.
     fn is_out_protected(&self) -> bool {
         self.arguments.keys.as_deref() == Some(NONE) || is_on_encrypted_volume(&self.arguments.out)
     }
@@ -316,7 +316,7 @@ struct Backup {
 }
 
 impl Backup {
-    /// Fails if the store has been replaced by that of another timeline since the last update.
+    /// Fails if, since the last update, the store has been replaced by the store of another timeline.
     fn check_timeline(&mut self, route: &Route) -> Result<(), Failure> {
         let (cluster, origin) = (
             route.moment.source().cluster,
@@ -382,8 +382,8 @@ impl Backup {
         run.truncate(groups)
     }
 
-    /// Returns the latest consistent cut up to `time`, at which the copies have every chain whole. A single group
-    /// needs no cut.
+    /// Returns the latest consistent cut up to `time`: a position in each group's copy that splits no chain. A single
+    /// group needs no cut.
     fn cut(&mut self, groups: u64, time: u64) -> Result<Vec<GroupCut>, ClientError> {
         if groups == 1 {
             return Ok(Vec::new());

@@ -171,7 +171,7 @@ fn advice(cores: u16, groups: u64, processors: usize) -> Option<String> {
     })
 }
 
-/// Formats a node of a running cluster; returns its number.
+/// Formats a node that will join a running cluster, and returns the node's id.
 fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     let nodes = Nodes::new(
         arguments.cluster,
@@ -229,8 +229,8 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     Ok(node)
 }
 
-/// Returns the node that `quorate cluster members` has added at this address and that has not
-/// joined yet. A dead voter at the address does not count, because its replacement takes a new id.
+/// Returns the node that `quorate cluster members` has added at this address and that has not joined yet. A dead voter
+/// at the address does not count, because its replacement takes a new id.
 fn awaited_at(cluster: &members::Progress, host: &Place) -> Option<u32> {
     let addresses = host.resolve().unwrap_or_default();
     let is_there = |node: &&members::Node| {
@@ -253,7 +253,7 @@ fn options(arguments: &Arguments, mut layout: Layout, node: u32) -> FormatOption
     }
 }
 
-/// Formats a node of a new cluster; returns its number.
+/// Formats a node of a new cluster, and returns the node's id.
 fn found(arguments: &Arguments, node: u32) -> Result<u32, Failure> {
     if !arguments.nodes.iter().any(|listed| listed.id == node) {
         let cause = format!("node {node} is not among --nodes");

@@ -41,11 +41,11 @@ const KEEP_OLD_KEYS: &str = "  Destroy NO key yet. Run `quorate keys rotate --co
   A node may have stored an object under an old key after the rotation, and earlier versions did not rotate the volumes.
   If the key of a volume is gone, the running nodes rebuild the volume from the chapters, and the check then passes.";
 
-/// The advice for a store with objects in clear.
+/// The advice for a store with unencrypted objects.
 const AWAIT_ENCRYPTION: &str = "  The nodes encrypt the store in their --cold once all of them have keys, and `quorate status` shows what they wait for.
   They never change another store, such as that in --cold-previous: delete it when you no longer need it.";
 
-/// The number of old versions and temporary files in clear that are listed by name.
+/// The number of unencrypted old object versions and temporary files that are listed by name.
 const NAMED_MAX: usize = 20;
 
 /// Flags of `quorate keys`.
@@ -176,8 +176,8 @@ fn add_key(path: &Path) -> io::Result<String> {
     Ok(name)
 }
 
-/// Checks or rotates the keyrings of a data folder, and of the safety copies that were made in it
-/// before a loss was accepted. Returns their paths.
+/// Checks or rotates the keyrings of a data folder, and those of the safety copies that the node made there before it
+/// accepted a loss. Returns their paths.
 fn visit_folder(
     dir: &Path,
     provider: &mut Provider,
@@ -201,7 +201,7 @@ fn visit_folder(
         .collect()
 }
 
-/// Returns a line for each part of a data folder that is still in clear.
+/// Returns a line for each part of a data folder that is still unencrypted.
 fn clear_parts(dir: &Path, provider: &mut Provider) -> Result<Vec<String>, KeysError> {
     let own = engine::keys::is_partly_clear(dir, provider)?.then(|| {
         format!(
@@ -259,8 +259,8 @@ const fn done(rotates: bool) -> &'static str {
     }
 }
 
-/// Checks or rotates an object store, and describes the result in `text` and `report`. Returns whether
-/// it has passed.
+/// Checks or rotates the keys of an object store, and describes the result in `text` and `report`. Returns whether the
+/// store has passed the check.
 fn visit_store(
     mut session: Session,
     rotates: bool,

@@ -66,7 +66,7 @@ struct EntryLine {
     time_ns: u64,
     kind: &'static str,
     operation: u8,
-    /// The name of the request's caller, which a group records once it has rules.
+    /// The name of the request's caller. A group records callers only once it has compliance rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     caller: Option<String>,
     client: String,

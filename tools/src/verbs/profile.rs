@@ -101,7 +101,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::done(formatted(output, &report, |_| line.clone())))
 }
 
-/// The bytes of a file, the name and the number of its items, and their description.
+/// A fetched file: its bytes, the name and the number of the items in it, and a description of those items.
 type Fetched = (Vec<u8>, (&'static str, u64), String);
 
 fn profile(port: &Port, seconds: u64, path: &Path) -> Result<Fetched, Failure> {
@@ -189,7 +189,8 @@ impl Port {
     /// Returns the body of the answer for a path. `takes` is the time that the node needs to produce
     /// it.
     fn get(&self, path: &str, takes: Duration) -> Result<String, Failure> {
-        // A port that wants HTTPS says so to any request, and the token must not be sent to find that out.
+        // First probe without the token. A port that requires HTTPS says so to any request, and the token must not be
+        // sent in plain text to find that out.
         if self.token.is_some() && self.tls.is_none() {
             let answer = self.exchange("/icon.svg", None, Duration::ZERO);
             if answer.is_ok_and(|answer| {

@@ -97,8 +97,8 @@ fn parse_ledgers(text: &str) -> Result<RangeInclusive<u32>, &'static str> {
     }
 }
 
-/// Lists the ledgers in these ranges. It stops at one more than the directory accepts, so a list that
-/// is too long is still refused.
+/// Lists the ledgers in these ranges. The list is cut off one ledger above the directory's limit, so that an overlong
+/// list is still refused.
 fn listed(ranges: &[RangeInclusive<u32>]) -> Vec<u32> {
     let (mut ledgers, mut ranges) = (Vec::<u32>::new(), ranges.to_vec());
     ranges.sort_by_key(|range| *range.start());
@@ -145,8 +145,8 @@ fn listing(nodes: &Nodes, client: &mut Client) -> Result<Listing, Failure> {
         .map_err(|error| unanswered(&error, nodes.addresses_text()))
 }
 
-/// Waits until a node has begun and completed a new lookup of the settlement accounts in the map of
-/// regions, and returns that view of the bank.
+/// Waits until a node has made a fresh lookup of the settlement accounts that the map of regions names, and returns
+/// that node's view of the bank.
 fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
     let (began, mut first) = (SystemClock.now(), BTreeMap::new());
     while Duration::from_nanos(SystemClock.now().since(began)) < REPORT_TIMEOUT {
@@ -155,8 +155,8 @@ fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
             .iter()
             .filter_map(|bank| bank.region(&bank.seen_from))
             .flat_map(|region| &region.nodes);
-        // The count must rise by three: the first report may be one lookup behind, and a second lookup
-        // may already have been under way.
+        // The count of lookups must rise by three: the first report may be one lookup behind, and a second lookup may
+        // already have been under way.
         if own.any(|one| {
             one.settlement_lookups > *first.entry(one.node).or_insert(one.settlement_lookups) + 2
         }) {
@@ -167,8 +167,8 @@ fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
     Ok(None)
 }
 
-/// Returns whether one of the cluster's original groups has posted a payment with another region.
-/// Groups that were split off cannot receive one.
+/// Returns whether one of the cluster's original groups has posted a payment with another region. Groups that were
+/// split off cannot receive such a payment.
 fn has_paid_with_regions(nodes: &Nodes, timeout: Duration) -> Result<bool, Failure> {
     let mut client = nodes.client(timeout)?;
     for group in 0..client.layout().groups {
@@ -286,7 +286,7 @@ fn next_version(
         .map_err(|flaw| refused(flaw.to_string()))
 }
 
-/// Gives a sorted list of ledgers to the group `to`, or to a new one, unless they are there already.
+/// Gives a sorted list of ledgers to the group `to`, or to a new group, unless the ledgers are there already.
 pub(super) fn reassign(
     nodes: &Nodes,
     ledgers: &[u32],

@@ -149,9 +149,10 @@ fn staying_ledgers(
     Ok(staying)
 }
 
-/// Makes the planned splits, and returns those that were made. If the rules forbid one, the moves still go ahead.
-/// The later splits do not, because their new groups would get other numbers, and so other cores, than the plan has
-/// assumed.
+/// Makes the planned splits, and returns those that were made.
+///
+/// If the rules forbid a split, the later splits are skipped, because their new groups would get different numbers, and
+/// so different cores, than the plan assumed. The planned moves still go ahead.
 fn make_splits(arguments: &Arguments, splits: Vec<Split>) -> Result<Vec<Split>, Failure> {
     let (mut made, count) = (Vec::new(), splits.len());
     for (number, split) in (1..).zip(splits) {
@@ -212,9 +213,9 @@ fn settled_assignment(
         return Ok(None);
     };
     let open = survey.open(&present).join("; ");
-    // This command completes an interrupted change by leaving the groups that have not received it on
-    // their present nodes. That is impossible if the change removes a node or alters the number of
-    // copies, in which case the plan's target differs from the present one.
+    // To complete an interrupted change, this command leaves the remaining groups on their present nodes. That is
+    // impossible if the change removes a node or alters the number of copies, in which case the plan's target differs
+    // from the present one.
     if *plan.target() != present || !open.is_empty() && !arguments.apply {
         return Err(refused(format!(
             "a change is under way, or a group has no leader ({open}); wait for it, or repeat its command if that was interrupted"

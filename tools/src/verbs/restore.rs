@@ -153,14 +153,14 @@ struct Restored {
     node: u32,
     data_dir: String,
     from_cluster: u64,
-    /// The restored time, as `--at` takes it.
+    /// The restored time, in the format of `--at`.
     time: String,
     time_ns: u64,
     /// A hash of the restored state, which is equal on all nodes.
     state: String,
     /// The commands that restore the other nodes.
     other_nodes: Vec<String>,
-    /// The old history that `--accept-loss` has given up.
+    /// The lost old history that the restore has skipped because of `--accept-loss`.
     lost: Vec<Lost>,
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     })))
 }
 
-/// Returns the last nanosecond of `--at`, as `quorate account balance` does.
+/// Returns the last nanosecond of the time in `--at`, which is how `quorate account balance` interprets that flag too.
 fn time(arguments: &Arguments) -> Result<Option<u64>, Failure> {
     let zone = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
     let resolve = |typed: &TypedTime| typed.resolve(&zone, SystemClock.wall());
@@ -397,7 +397,7 @@ fn lacks_keys(entry: &'static Entry, error: &RestoreFailure, other: Option<&str>
     Failure::new(entry, error.to_string(), "--keys").with_fix(fix.collect())
 }
 
-/// Translates an error into the catalogue. `dir` is the data folder.
+/// Translates an error into one of the catalogue's errors. `dir` is the data folder.
 pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
     if let Some((entry, fix)) = choice(error) {
         return Failure::new(entry, error.to_string(), "--store").with_fix(fix);

@@ -313,8 +313,8 @@ pub(crate) struct Arguments {
     pub(crate) operation: operation::Operation,
 }
 
-/// Hides all but the usual flags if the command is `start`. With clap's own `hide_short_help`, `--help`
-/// would get a layout of twice the length.
+/// Hides all but the usual flags if the command is `start`. It avoids clap's own `hide_short_help`, which would switch
+/// `--help` to a layout that is twice as long.
 pub(crate) fn with_short_help(command: Command) -> Command {
     if command.get_name() != "start" {
         return command;
@@ -333,8 +333,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     serve(arguments, output).map_err(|failure| arguments.operation.settings.blame(failure))
 }
 
-/// Translates the settings into the builder of a server, for a start and for a check. The keys are
-/// not in it, because opening them changes the data folder.
+/// Translates the settings into the builder of a server, for a start and for a check. The builder gets no encryption
+/// keys yet, because opening them changes the data folder.
 fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Failure> {
     let (mut options, security) = (options(arguments)?, security(arguments)?);
     let security = http::with_gateway(arguments, &mut options, security)?;
@@ -398,7 +398,7 @@ impl Arguments {
     }
 }
 
-/// The builder of a server, and the options and security settings that it has.
+/// The builder of a server, together with its options and its security settings.
 type Prepared = (ServerBuilder, Options, Security);
 
 /// Returns the error with which a start would refuse the settings, or else the cluster's layout. It

@@ -132,8 +132,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     ))
 }
 
-/// Connects to the regions. An unreachable one is noted and is no error, because traces are needed
-/// most during outages.
+/// Connects to the regions. An unreachable region is noted but is not an error, because traces are needed most during
+/// outages.
 fn connect(arguments: &Arguments, unanswered: &mut Vec<String>) -> Result<Vec<Region>, Failure> {
     let mut names: Vec<&String> = Vec::new();
     for (name, _) in &arguments.region {
@@ -165,7 +165,7 @@ fn connect(arguments: &Arguments, unanswered: &mut Vec<String>) -> Result<Vec<Re
     failure.filter(|_| all.is_empty()).map_or(Ok(all), Err)
 }
 
-/// Queries every group for an id, and returns each part with its region and its group's address.
+/// Queries every group for an id, and returns each part of the payment with its region and its group's address.
 fn query_groups(
     regions: &mut Vec<Region>,
     id: u128,

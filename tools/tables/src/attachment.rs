@@ -1,4 +1,5 @@
-//! The content that the API and the commands give to an attachment: one JSON object.
+//! The format in which the API and the commands store an attachment: one JSON object with a name, a description and
+//! metadata.
 //!
 //! Metadata is kept as JSON text. Parsed into a tree of values, it could take a hundred times its size, and its numbers
 //! would be rounded.
@@ -41,7 +42,7 @@ pub struct Attachment {
     /// The id of the hold that this pending transfer continues, after a change or a capture.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_id: Option<String>,
-    /// The bytes of an attachment that is no text.
+    /// The bytes of an attachment that is not text, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     pub attachment_hex: Option<String>,
 }
@@ -136,7 +137,8 @@ impl Attachment {
         }
     }
 
-    /// Interprets stored bytes. Any other text counts as a description, because programs may attach what they like.
+    /// Interprets stored bytes. A text that is not in this format counts as a description, because programs may attach
+    /// anything.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Self {
         let is_sound = |one: &Self| {

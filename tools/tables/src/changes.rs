@@ -13,7 +13,7 @@ pub(crate) const ID_FAILED: &str = "id_failed";
 /// The types of the changes of an account's attachment.
 pub(crate) const ATTACHMENT_REPLACED: &str = "attachment_replaced";
 pub(crate) const ATTACHMENT_ERASED: &str = "attachment_erased";
-/// The names of all types. Those that move money are indexed by the number of their [`ChangeKind`].
+/// The names of all types. The types that move money are indexed by the number of their [`ChangeKind`].
 pub const TYPES: [&str; 9] = [
     "single_phase",
     "two_phase_pending",

@@ -11,7 +11,7 @@ use crate::numbers;
 use crate::text::Text;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// The number of lines among which the header must be. Titles and notes may stand above it.
+/// The header must be within this many lines from the start of the file. Titles and notes may precede it.
 const HEADER_LINES_MAX: usize = 100;
 
 fn reader<R: Read>(text: R, separator: u8) -> Reader<R> {
@@ -23,8 +23,8 @@ fn reader<R: Read>(text: R, separator: u8) -> Reader<R> {
     builder.from_reader(text)
 }
 
-/// Guesses the separator of a header line. Among those that yield an id column, it picks the one
-/// that yields the most known field names.
+/// Guesses the separator of a header line. Among the separators that yield an id column, it picks the one that yields
+/// the most known field names.
 fn separator_of<T: Event>(line: &str) -> Option<u8> {
     let named = |separator: u8| {
         let cells = reader(line.as_bytes(), separator)
@@ -121,9 +121,10 @@ fn find_row<T: Event>(lines: &str, separator: u8, columns: &[Option<usize>]) -> 
     })
 }
 
-/// Returns whether two stray quotes may have merged two rows into this record. If the number of
-/// cells is still right, the quotes enclose a line break, one row's worth of separators, and an id.
-/// `raw` is the record's text in the file.
+/// Returns whether two stray quotes may have merged two rows into this record.
+///
+/// Such a record can still have the right number of cells. In that case the quotes enclose a line break, one row's
+/// worth of separators, and an id. `raw` is the record's text in the file.
 fn hides_rows(row: &StringRecord, raw: &str, separator: u8) -> bool {
     let (separator, is_broken) = (char::from(separator), |cell: &&str| cell.contains('\n'));
     let mut pieces = row
@@ -157,7 +158,7 @@ fn take_titles<T: Event>(
 /// The records of a file, from its header on.
 struct Records<'a> {
     reader: Reader<Text<'a>>,
-    /// The offset and the line at which the last record ends. The reader's own count leaves out empty lines.
+    /// The offset and the line at which the last record ends. The CSV reader's own line count omits empty lines.
     end: u64,
     line: usize,
 }
@@ -218,7 +219,7 @@ pub(crate) fn read<T: Event>(
     while !builder.has_given_up()
         && let Some((line, raw)) = records.next_into(&mut row)?
     {
-        // Files that were joined have the header several times.
+        // A file that was concatenated from several files repeats the header.
         if row.iter().all(|cell| cell.trim().is_empty()) || row == header {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Builds events from the cells of a file's rows, and checks what concerns several rows.
+//! Builds events from the cells of a file's rows, and runs the checks that involve several rows.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::units::AmountReader;
 
 /// The largest number of events in one request, and therefore in one chain.
 pub const BATCH_MAX: usize = 8_000;
-/// A part of a file ends with the first chain that gives it this many events.
+/// A part of a file ends at the first chain boundary at which it has at least this many events.
 const PART_ROWS: usize = 4 * BATCH_MAX;
 /// The number of faults after which the rest of a file is not read.
 const FAULTS_MAX: usize = 10;
@@ -39,8 +39,8 @@ pub struct Options {
     pub decimals_by_ledger: BTreeMap<u32, u8>,
     /// The ledgers that the cluster has defined.
     pub definitions: BTreeMap<u32, LedgerDefinition>,
-    /// The ledger of each row that may omit it, such as a post, by the row's id. It only decides
-    /// the unit of the amount.
+    /// The ledger of each row that may omit its ledger, such as a post, by the row's id. It is used only to find the
+    /// unit of the row's amount.
     pub ledgers_by_id: BTreeMap<u128, u32>,
     /// The ledger of the rows that need one and have none.
     pub ledger: Option<u32>,
@@ -48,11 +48,11 @@ pub struct Options {
     pub code: Option<u16>,
     /// The names of the columns to leave out.
     pub ignored: Vec<String>,
-    /// True if values that look rounded, or look like another unit, are meant as they stand.
+    /// True if values are to be accepted as they are, even if they look rounded or seem to be in another unit.
     pub is_exact: bool,
 }
 
-/// The events of a file or of a part of it, in its order.
+/// The events of a file, or of a part of it, in the file's order.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Events<T> {
@@ -62,18 +62,19 @@ pub struct Events<T> {
     pub lines: Vec<usize>,
     /// The details of the events that have any, by their positions.
     pub details: BTreeMap<usize, Details>,
-    /// The remarks on a whole file. A part has none.
+    /// The remarks on the whole file. They are empty if these events are only a part of a file.
     pub remarks: Remarks,
 }
 
 /// A function that takes the next part of a file, and returns whether the reading is to go on.
 pub type Parts<'a, T> = &'a mut dyn FnMut(Events<T>) -> bool;
 
-/// What a user should know of a file that has no fault.
+/// Remarks that the user should see although the file is valid.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Remarks {
-    /// The lines that have text but are neither a header nor part of an event, each with what it is.
+    /// The lines that have text but are neither a header nor part of an event, each with a label such as title or
+    /// total.
     pub ignored: Vec<(usize, &'static str)>,
     /// A warning that the amounts may be in the wrong unit.
     pub warning: Option<String>,
@@ -140,19 +141,19 @@ enum Rounding {
 /// Collects the events and the faults of a file.
 pub(crate) struct Builder<'a, T> {
     options: &'a Options,
-    /// The part that is being filled, and the function that takes it.
+    /// The part that is being filled. The next field is the function that receives each finished part.
     events: Events<T>,
     each: Parts<'a, T>,
-    /// True once that function has ended the reading.
+    /// True once the function that receives the parts has asked to stop reading.
     is_stopped: bool,
     /// The ledger of the last event.
     last_ledger: Option<u32>,
     remarks: Remarks,
     faults: Vec<Fault>,
-    /// The evidence for each field.
+    /// For each field, the evidence on whether its column was rounded.
     roundings: Vec<Rounding>,
     pub(crate) amounts: AmountReader<'a>,
-    /// The sum of all amounts so far, and the sum that was reached at the last row of totals.
+    /// The sum of all amounts so far, and the value of that sum at the last row of totals.
     sums: (u128, u128),
 }
 
@@ -179,8 +180,8 @@ impl<'a, T: Event> Builder<'a, T> {
             return Ok(None);
         }
         fields::find::<T>(name).map(Some).ok_or_else(|| {
-            // Replace punctuation, because the advice may be pasted into a shell. The name still
-            // matches.
+            // Replace punctuation, because the advice may be pasted into a shell. The name still matches the column,
+            // because names are compared without punctuation.
             let safe = name
                 .trim()
                 .replace(|letter: char| !letter.is_alphanumeric(), "_");
@@ -416,8 +417,8 @@ impl<'a, T: Event> Builder<'a, T> {
             ));
         }
         self.faults.extend(last);
-        // The check for rounding normally waits for all rows. It is reported early if another fault advises
-        // `--exact`, so that nobody turns the check off without having seen its result.
+        // The check for rounding normally waits for all rows. Its result is reported early if another fault recommends
+        // `--exact`, which turns this check off. Nobody should do that without having seen the result.
         if self.faults.is_empty()
             || self
                 .faults

@@ -48,8 +48,8 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     const FIELDS: &'static [Field];
     /// The name of each flag, by its bit. The first is `linked`.
     const FLAGS: &'static [&'static str];
-    /// True if a file replaces a complete list of ids, so that a skipped or misread id would be
-    /// removed from that list.
+    /// True if a file replaces a complete list of ids, in which case skipping or misreading an id would remove it from
+    /// that list.
     const IS_LIST: bool = false;
 
     /// Reads the events of a file, which is JSON lines, a JSON array of objects, or CSV.
@@ -87,7 +87,7 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     /// Sets the default amount of an event whose row gives none.
     fn without_amount(&mut self) {}
 
-    /// Returns the fault of a value that the ledger would accept, but that is probably not meant.
+    /// Returns a fault if the event has a value that the ledger would accept, but that is probably a mistake.
     fn implausibility(&self) -> Option<Fault> {
         None
     }
@@ -193,7 +193,7 @@ impl Event for Count {
 #[repr(C)]
 #[non_exhaustive]
 pub struct Customer<const IS_OWNER: bool> {
-    /// The id of the account, or the owner.
+    /// The id of the account or of the owner.
     pub id: U128,
 }
 

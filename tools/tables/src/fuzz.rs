@@ -19,7 +19,7 @@ pub fn check(bytes: &[u8]) {
 fn check_as<T: Event>(bytes: &[u8], options: &Options) {
     let lines = 1..=bytes.split(|byte| b"\n\r".contains(byte)).count();
     let whole = T::read(bytes, options);
-    // The ends of the pieces in which a file is decoded must not matter.
+    // The result must not depend on how the file is split into pieces for decoding.
     let rows = |events: &Events<T>| (events.all.as_bytes().to_vec(), events.lines.clone());
     let in_pieces = crate::read_whole::<T>(bytes, 4 + bytes.len() % 7, options);
     assert_eq!(

@@ -2,9 +2,9 @@
 //! `2026-06-30T14:05:00+02:00`, `2026-06-30 14:05 Europe/Berlin`, `2h ago` and `now`.
 //!
 //! - Parsing gives a [`TypedTime`]. It becomes a [`TimeSpan`] once the default time zone is known.
-//! - A day or a month means its whole interval, and so do times such as `14:59:59` and `14:29` (the
-//!   last second of a minute, or the last minute of a quarter hour). As the start of a period, such a
-//!   text means its first nanosecond, and as the end, its last.
+//! - A day or a month stands for its whole interval. So does the last second of a minute, such as `14:59:59`, and the
+//!   last minute of a quarter hour, such as `14:29`. A period that starts with such a text starts at the interval's
+//!   first nanosecond, and a period that ends with it ends at the last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
 //! - The commands and the HTTP API read the bounds of a period with [`TypedTime::bound`].
 //! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
@@ -20,8 +20,8 @@ use crate::plausibility::TIMESTAMP_MIN;
 
 /// The nanoseconds of a second.
 pub const SECOND: u64 = 1_000_000_000;
-/// The last timestamp that a ledger can have. Later times count as this one, and times before 1970
-/// count as 0, which no account or transfer has.
+/// The last timestamp that a ledger can have. Later times are clamped to it. Times before 1970 are clamped to 0, which
+/// no account or transfer has.
 const INSTANT_MAX: u64 = i64::MAX as u64;
 const EXPECTED: &str = "expected a date or a time, as in 2026-06-30, 2026-06, 2026-06-30T14:05:00+02:00, \
                         \"2026-06-30 14:05 Europe/Berlin\", @1782864000, \"2h ago\", yesterday or now";
@@ -83,7 +83,7 @@ pub fn parse_zone(text: &str) -> Result<TimeZone, String> {
     })
 }
 
-/// Parses a bound of a period. That may also be 0 or 2^64 - 1, with which programs say that there is none.
+/// Parses a bound of a period. It also accepts 0 and 2^64 - 1, which programs use to mean "no bound".
 pub fn parse_bound(text: &str) -> Result<TypedTime, String> {
     match text.parse() {
         Ok(0) => Ok(TypedTime {
@@ -198,10 +198,11 @@ fn calendar(text: &str) -> Option<(Form, Option<Offset>)> {
     Some((form, offset))
 }
 
-/// Returns the length in nanoseconds of the interval that a typed time covers. People end a period
-/// with `14:29`, `14:59:59` or `23:59:59.999`, so those extend up to the next round time and leave
-/// no gap before it. Any other time is a single instant, so that `15:00` does not reach into the
-/// period that begins then.
+/// Returns the length in nanoseconds of the interval that a typed time covers.
+///
+/// People end a period with `14:29`, `14:59:59` or `23:59:59.999`, so such times extend up to the next round time and
+/// leave no gap. Any other time is a single instant, so that a period ending at `15:00` does not reach into the next
+/// period.
 fn covered(time: Time, has_seconds: bool) -> u64 {
     let left = SECOND - u64::from(time.subsec_nanosecond().unsigned_abs());
     match (time.minute() % 15, time.second()) {
@@ -227,8 +228,10 @@ impl TypedTime {
         }
     }
 
-    /// Returns the same date and time of day on the calendar of value dates, whose days are stored as those of UTC.
-    /// The 30th of June is then the value date 2026-06-30, in whatever zone it was named.
+    /// Converts this time to a value date.
+    ///
+    /// Value dates have no time zone and are stored as UTC, so the local date and time of day are kept. The 30th of
+    /// June is thus the value date 2026-06-30, whatever zone was named.
     #[must_use]
     pub fn as_value_date(&self, usual: &TimeZone, now: u64) -> Self {
         let form = match self.form {
@@ -244,8 +247,10 @@ impl TypedTime {
         Self { form, zone }
     }
 
-    /// Returns the first nanosecond of a period that begins with this time, or the last of one that ends with it or
-    /// before it. Returns `None` if the period has no such limit, and fails like [`Self::resolve`].
+    /// Returns the limit that this time sets for a period: the period's first nanosecond for a start, and its last
+    /// nanosecond for an end.
+    ///
+    /// Returns `None` if the period has no such limit, and fails like [`Self::resolve`].
     pub fn bound(&self, bound: Bound, usual: &TimeZone, now: u64) -> Result<Option<u64>, String> {
         let span = self.resolve(usual, now)?;
         Ok(match bound {
@@ -324,7 +329,7 @@ fn nanos_of(time: DateTime, offset: Offset) -> i128 {
     local.as_nanos() - i128::from(offset.seconds()) * i128::from(SECOND)
 }
 
-/// Returns the nearest time that a ledger can have.
+/// Clamps a time to the range of the ledger's timestamps.
 pub fn clamp(nanos: i128) -> u64 {
     nanos.clamp(0, INSTANT_MAX.into()) as u64
 }
@@ -339,7 +344,7 @@ pub fn start_of(date: Date, zone: &TimeZone) -> u64 {
     }
 }
 
-/// Converts nanoseconds since 1970.
+/// Converts nanoseconds since 1970 to a `Timestamp`.
 pub fn timestamp(instant: u64) -> Timestamp {
     Timestamp::from_nanosecond(instant.into()).expect("64 bits end before the year 9999")
 }

@@ -152,7 +152,7 @@ impl<'a> Rest<'a> {
             let mut objects =
                 serde_json::Deserializer::from_str(self.text.rest()).into_iter::<Object>();
             let (object, bytes) = (objects.next(), objects.byte_offset());
-            // The parser calls a number that is cut off invalid.
+            // The parser reports a truncated number as invalid, not as the end of the input.
             let may_end_in_number = self.text.rest().ends_with(['.', '-', '+', 'e', 'E']);
             let is_cut_off =
                 matches!(&object, Some(Err(error)) if error.is_eof() || may_end_in_number);

@@ -1,7 +1,7 @@
 //! Reads accounts and transfers from CSV and JSON, as people and spreadsheets save them.
 //!
-//! - A file is checked whole before anything is booked. One *fault* (an error in its content) refuses all
-//!   of it. It is read in parts, and as often as its reader needs, so it need not fit into memory.
+//! - The whole file is checked before anything is booked, and a single *fault* (an error in its content) causes the
+//!   whole file to be refused. The file is read in parts, in as many passes as needed, so it need not fit into memory.
 //! - Nothing is guessed. A value with two readings, or one that a spreadsheet may have rounded, is a
 //!   fault that names its line, its column and the fix.
 //! - No line vanishes. Each is part of a row, a header, empty, listed as ignored, or a fault.
@@ -67,7 +67,7 @@ fn read_pieces<T: Event>(
     builder.finish(read.err())
 }
 
-/// Joins the parts of a file that is decoded in pieces of this size, and checks that its ids differ.
+/// Reads a whole file, decoding it in pieces of this size. It joins the parts, and checks that no id is repeated.
 fn read_whole<T: Event>(
     mut bytes: &[u8],
     piece_bytes: usize,

@@ -45,8 +45,8 @@ impl NumberReading<'_> {
     }
 }
 
-/// Returns a cell's value without spaces and quotes, and without the characters that make a
-/// spreadsheet keep it as text.
+/// Returns a cell's value without spaces and quotes, and without the characters that force a spreadsheet to treat the
+/// value as text.
 pub(crate) fn bare(cell: &str) -> &str {
     let text = cell.trim();
     let quoted = text.strip_prefix('=').unwrap_or(text).strip_prefix('"');
@@ -56,13 +56,14 @@ pub(crate) fn bare(cell: &str) -> &str {
         .trim()
 }
 
-/// Returns whether a cell has no value, which SQL tools and R write as a word.
+/// Returns whether a cell has no value. That includes the words, such as `NULL`, that SQL tools and R write for a
+/// missing value.
 pub(crate) fn is_missing(cell: &str) -> bool {
     bare(cell).is_empty() || ["NULL", "null", "\\N", "NA"].contains(&cell.trim())
 }
 
-/// Returns whether a spreadsheet may have rounded this cell, or `None` if it is too short for that
-/// or is kept as text.
+/// Returns whether a spreadsheet may have rounded this cell, or `None` if the cell is too short to be rounded or is
+/// marked as text.
 pub(crate) fn looks_rounded(cell: &str) -> Option<bool> {
     let text = cell.trim();
     let is_number = |letter: char| letter.is_ascii_digit() || SEPARATORS.contains(&letter);
@@ -140,7 +141,7 @@ fn without_exponent(text: &str) -> Option<NumberReading<'static>> {
     })
 }
 
-/// Returns the different readings of a number with one of these decimal separators.
+/// Returns the distinct interpretations of a number under each of these decimal separators.
 fn readings<'a>(text: &'a str, separators: &[char]) -> Vec<NumberReading<'a>> {
     let mut all = Vec::from_iter(
         separators

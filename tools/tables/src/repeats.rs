@@ -1,8 +1,8 @@
-//! Finds an id that two rows of a file have, with four bytes of memory for each row. The ledger would take the second
-//! row for a retry of the first.
+//! Finds duplicate ids in a file, with four bytes of memory for each row. The ledger would mistake the second row with
+//! an id for a retry of the first.
 //!
-//! A first reading collects 44 bits of each id's hash. If some are equal, a second reading compares the ids that have those
-//! hashes.
+//! A first pass collects 44 bits of each id's hash. If some hashes are equal, a second pass compares the ids that have
+//! those hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +10,10 @@ use foundation::split_mix::mix;
 
 use crate::fault::Fault;
 
-/// The hashes are divided among buckets by this many bits, which need not be stored.
+/// The number of hash bits that select a bucket. These bits need not be stored.
 const BUCKET_BITS: u32 = 12;
-/// The most hashes that the second reading looks for. In the longest file, fewer than a thousand are equal by chance.
+/// The most hashes that the second pass looks for. Even in the longest file, fewer than a thousand hashes collide by
+/// chance.
 const SUSPECTS_MAX: usize = 100_000;
 
 fn hash(id: u128) -> (usize, u32) {
@@ -24,7 +25,7 @@ fn hash(id: u128) -> (usize, u32) {
 #[derive(Debug)]
 pub struct IdHashes {
     buckets: Vec<Vec<u32>>,
-    /// The last id, as long as each has been higher than the one before.
+    /// The last id, as long as the ids have been strictly increasing.
     rising: Option<u128>,
 }
 
@@ -44,13 +45,13 @@ impl IdHashes {
         let (bucket, rest) = hash(id);
         let bucket = &mut self.buckets[bucket];
         if bucket.len() == bucket.capacity() {
-            // Doubling would waste up to as much memory as the hashes take.
+            // Grow by an eighth, because doubling would waste up to as much memory as the hashes take.
             bucket.reserve_exact(bucket.len() / 8 + 16);
         }
         bucket.push(rest);
     }
 
-    /// Ends the first reading.
+    /// Ends the first pass.
     #[must_use]
     pub fn suspects(self) -> Suspects {
         let mut hashes = BTreeSet::new();
@@ -72,18 +73,18 @@ impl IdHashes {
 #[derive(Debug)]
 pub struct Suspects {
     hashes: BTreeSet<(usize, u32)>,
-    /// The line of each such id that the second reading has come to.
+    /// The line of each suspect id that the second pass has reached.
     lines: BTreeMap<u128, usize>,
 }
 
 impl Suspects {
-    /// Returns true if no second reading is needed.
+    /// Returns true if no second pass is needed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.hashes.is_empty()
     }
 
-    /// Takes the next row of the second reading.
+    /// Takes the next row of the second pass.
     ///
     /// # Errors
     /// Fails if an earlier row has its id.

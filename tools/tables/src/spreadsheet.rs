@@ -1,13 +1,15 @@
 //! Marks a text with apostrophes so that a spreadsheet keeps it as text, and removes those marks again.
 //!
-//! An apostrophe is a mark only where a spreadsheet would otherwise see a formula or a value. Any other one, as in
-//! `'24 season ticket`, belongs to the text. A text that seems to be marked already gets a further mark, so that
+//! An apostrophe is a mark only where a spreadsheet would otherwise see a formula or a value. Any other apostrophe, as
+//! in `'24 season ticket`, belongs to the text. A text that seems to be marked already gets a further mark, so that
 //! [`unmarked`] undoes [`marked`] for every text.
 
 use crate::numbers;
 
-/// The characters at which some spreadsheets begin a new cell. One that separates at semicolons or tabs does not see
-/// the quotes around a text, because they follow a comma.
+/// The characters at which some spreadsheets begin a new cell.
+///
+/// A spreadsheet that splits at semicolons or tabs ignores the quotes around a text, because the opening quote follows
+/// a comma and so is not at the start of a cell.
 const SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
 
 /// Returns the text with an apostrophe wherever a spreadsheet could take it for something else.
@@ -43,7 +45,7 @@ fn is_formula(text: &str) -> bool {
     (text.trim_start_matches(is_skipped)).starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
-/// Returns whether a whole cell would be a formula, a number, a date or an empty value.
+/// Returns whether a spreadsheet would read this whole cell as a formula, a number, a date or an empty value.
 fn needs_mark(text: &str) -> bool {
     let inner = text.trim_start_matches('\'');
     let is_value = !inner.contains(char::is_alphabetic) || inner.parse::<f64>().is_ok();

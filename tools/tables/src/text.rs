@@ -21,16 +21,16 @@ pub(crate) struct Text<'a> {
     /// The decoder, until the input has ended.
     decoder: Option<Decoder>,
     window: String,
-    /// The start of the text in the window that was not taken yet.
+    /// The offset in the window at which the unconsumed text begins.
     start: usize,
     /// The number of bytes after `start` that [`Read::read`] has already returned.
     handed: usize,
-    /// The fault for which `Read::read` has failed.
+    /// The fault that made `Read::read` fail.
     pub(crate) fault: Option<Fault>,
 }
 
 impl<'a> Text<'a> {
-    /// Decodes the first piece, and refuses a file that is no text.
+    /// Decodes the first piece, and refuses a file that is not text.
     pub(crate) fn open(
         input: &'a mut dyn Read,
         options: &Options,
@@ -61,14 +61,14 @@ impl<'a> Text<'a> {
         &self.window[self.start..]
     }
 
-    /// Returns the first bytes of the rest, and moves past them.
+    /// Returns the first bytes of the unconsumed text, and consumes them.
     pub(crate) fn take_text(&mut self, bytes: usize) -> &str {
         self.start += bytes;
         self.handed = self.handed.saturating_sub(bytes);
         &self.window[self.start - bytes..self.start]
     }
 
-    /// Extends the rest by a piece. Returns false if the file has ended.
+    /// Decodes one more piece and appends it to the unconsumed text. Returns false if the file has ended.
     pub(crate) fn extend(&mut self) -> Result<bool, Fault> {
         if self.decoder.is_none() {
             return Ok(false);
@@ -84,7 +84,7 @@ impl<'a> Text<'a> {
         self.decode(&piece).map(|()| true)
     }
 
-    /// Extends the rest until it is long enough, or the file has ended.
+    /// Decodes further pieces until the unconsumed text is long enough, or the file has ended.
     pub(crate) fn extend_until(&mut self, is_enough: impl Fn(&str) -> bool) -> Result<(), Fault> {
         while !is_enough(self.rest()) && self.extend()? {}
         Ok(())
@@ -101,7 +101,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Appends a piece to the window. A short one is the last.
+    /// Appends a piece to the window. A piece that is shorter than usual is the last of the file.
     fn decode(&mut self, piece: &[u8]) -> Result<(), Fault> {
         let (end, is_last) = (self.window.len(), piece.len() < self.piece_bytes);
         let mut decoder = self.decoder.take().expect("the input has not ended");
@@ -120,7 +120,7 @@ impl<'a> Text<'a> {
     }
 }
 
-/// Reads ahead in the rest, which stays available until it is taken.
+/// Reads ahead in the unconsumed text without consuming it.
 impl Read for Text<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let handed = self.handed;

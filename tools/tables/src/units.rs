@@ -13,7 +13,7 @@ use crate::events::Options;
 use crate::fault::Fault;
 use crate::numbers::{self, Notation};
 
-/// The usual signs of currencies that consist of letters.
+/// Common currency signs that consist of letters.
 const LETTER_SIGNS: [&str; 7] = ["kr", "kr.", "zł", "Kč", "Ft", "Fr.", "lei"];
 const SIGNS: [char; 13] = [
     '€', '$', '£', '¥', '₹', '₩', '₽', '₺', '₪', '₫', '฿', '₴', '₦',
@@ -72,12 +72,12 @@ fn sign_in(text: &str) -> Option<&str> {
 /// Reads the amounts of one file or one command line.
 pub struct AmountReader<'a> {
     options: &'a Options,
-    /// The ledgers whose amounts were read with the default decimal places, having neither places of their
-    /// own nor a definition.
+    /// The ledgers whose amounts were read with the default number of decimal places, because they have neither their
+    /// own number nor a stored definition.
     sharing: BTreeSet<u32>,
     /// The first currency that an amount has named, for each ledger.
     currencies: BTreeMap<u32, String>,
-    /// The currency of the amounts that name none, if their column's name has one.
+    /// The currency in the name of the amount column, if any. It applies to amounts that name no currency themselves.
     usual_currency: String,
 }
 
@@ -171,7 +171,7 @@ impl<'a> AmountReader<'a> {
         }
     }
 
-    /// Notes the currency of an amount, and says why it cannot be that of the ledger.
+    /// Records the currency of an amount. If that currency cannot be the ledger's, it returns the reason.
     fn currency_conflict(&mut self, ledger: u32, word: &str) -> Option<String> {
         match self.currencies.get(&ledger) {
             Some(first) if first == word || ledger == 0 => return None,

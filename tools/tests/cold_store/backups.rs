@@ -1,5 +1,5 @@
-//! Tests that `quorate backup` says which times a real node's store can restore, proves it by a replay,
-//! and never passes a damaged backup or a store without a backup.
+//! Tests that `quorate backup` lists the times that a real node's store can restore, and proves them by a replay. A
+//! damaged backup, or a store without a backup, must never pass.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -63,7 +63,8 @@ fn back_up(base: &Path, cold: &str) -> u64 {
     create_transfers(&mut client, &transfers(1, 100));
     create_transfers(&mut client, &transfers(101, 100));
     let paid = engine::clock::SystemClock.wall();
-    // A restore point may already cover both requests, and an idle cluster stores the next only after a minute.
+    // A restore point may already cover both requests, and an idle cluster stores the next restore point only after a
+    // minute.
     create_transfers(&mut client, &transfers(201, 1));
     until("the transfers can be restored", || {
         let report = json(&quorate(&format!("backup ls {cold} --output json")));

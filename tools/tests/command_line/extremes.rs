@@ -1,4 +1,4 @@
-//! Gives extreme values to every flag of every command, and endless files to those that read one.
+//! Gives extreme values to every flag of every command, and endless files to the flags that read a file.
 //!
 //! The commands and their flags are taken from the help, which clap writes from their definitions, so
 //! a new flag is tested without a change here.
@@ -66,10 +66,10 @@ fn extremes(kind: &str) -> &'static [&'static str] {
     }
 }
 
-/// Returns the arguments of a command and of the commands below it: the command, the flag or nothing
-/// for a positional argument, and the name of the value.
+/// Returns the arguments of a command and of its subcommands. Each has three parts: the command, the flag (empty for a
+/// positional argument), and the name of the value.
 fn arguments(verb: &str) -> Vec<[String; 3]> {
-    // The short help has the simpler layout, but that of `start` lacks most flags.
+    // The short help has the simpler layout, but the short help of `start` lacks most flags.
     let help = quorate(&format!(
         "{verb} {}",
         if verb == "start" { "--help" } else { "-h" }
@@ -233,7 +233,7 @@ fn a_node_works_with_the_smallest_and_the_largest_values_that_a_check_accepts() 
         signal(node.0.id(), "-TERM");
         let status = node.0.wait().expect("it is ours");
         let (stdout, stderr) = (Vec::new(), fs::read(log).expect("a file"));
-        // The second start finds the snapshots of the first, which took one whenever it could.
+        // The second start finds the snapshots of the first run, which took snapshots as often as it could.
         let printed = String::from_utf8_lossy(&stderr).into_owned();
         assert!(!printed.contains("manifest-"), "{printed}");
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Tests the writes that demand copies on a node that is removed.
+//! Tests writes that demand a copy on a node which has been removed.
 
 use engine::{Durability, LedgerClient, LedgerClientError, Transfer};
 use serde_json::json;

@@ -59,7 +59,7 @@ fn while_busy(client: &LedgerClient, ledgers: [u32; 2], pace: Pace, change: impl
 fn two_busy_groups_on_one_node_are_parted_under_load_and_then_stay() {
     let cluster = founded(3);
     let (shell, before) = (operator(&cluster), holders(&change(&cluster, "--copies 1")));
-    // Checking ids would give the other groups a load that may be worth a move too.
+    // Checking ids against all groups would load the other groups, perhaps enough to justify a move of its own.
     shell.text("cluster unique-ids --only names");
     let neighbour = (1..before.len()).find(|group| before[*group] == before[0]);
     let busy = [0, neighbour.expect("each node has two groups")];

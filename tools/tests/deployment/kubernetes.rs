@@ -1,7 +1,7 @@
 //! Runs the start script and the settings of the Helm chart, with a process for each pod.
 //!
-//! The test runs itself again in namespaces of its own, where it has the loopback network and
-//! `/etc/hosts` to itself. Each pod has one address of that network.
+//! The test re-executes itself in new Linux namespaces, where it has a private loopback network and a private
+//! `/etc/hosts`. Each pod has one address of that network.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -15,7 +15,7 @@ use super::chart::CHART;
 use crate::processes::{KillOnDrop, outcome, quorate, results_of, transfers, until};
 
 const DOMAIN: &str = "quorate.shop.svc.cluster.local.";
-/// The variable that gives the folder of the test to its run inside the namespaces.
+/// The environment variable that passes the test's folder to the process inside the namespaces.
 const INSIDE: &str = "KUBERNETES_TEST_FOLDER";
 
 #[test]
@@ -106,7 +106,7 @@ struct Pods {
 }
 
 impl Pods {
-    /// Gives each pod's name the address that ends with its number in `hosts`.
+    /// Maps each pod's host name to an address, whose last number is the pod's entry in `hosts`.
     fn name(&self, hosts: [u8; 4]) {
         let lines = (0..)
             .zip(hosts)
@@ -114,7 +114,7 @@ impl Pods {
         fs::write(self.base.join("hosts"), String::from_iter(lines)).expect("a file");
     }
 
-    /// Gives the founders' folders the short names of the pods, which nothing here resolves.
+    /// Rewrites the founding nodes' folders to use the pods' short host names, which do not resolve in this test.
     fn shorten_names(&self) {
         for pod in 0..3 {
             let path = self.base.join(format!("quorate-{pod}/node/addresses.toml"));
@@ -166,7 +166,7 @@ impl Pods {
         outcome(quorate(arguments).env("QUORATE_CONFIG", self.settings(pod)))
     }
 
-    /// Checks that the fourth pod's settings are enough for commands, also after stopping that pod.
+    /// Checks that commands need only the fourth pod's settings file, even after that pod is stopped.
     fn check_settings_file(&self, pods: &mut Vec<KillOnDrop>) {
         for command in [
             &["cluster", "limits"][..],

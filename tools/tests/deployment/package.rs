@@ -1,4 +1,4 @@
-//! Tests that the Debian package is closed as it comes, and that the manual's two commands give three machines TLS.
+//! Tests that the Debian package is secure by default, and that the manual's two commands set up TLS on three machines.
 //!
 //! Each machine is a folder. `.ci/packages` tests the same with a real installation and its users.
 
@@ -29,7 +29,8 @@ fn run(base: &Path, script: &str) {
     assert_eq!(code, Some(0), "{script}\n{printed}");
 }
 
-/// Unpacks what the script of a first installation needs, runs it, and moves the paths of the settings into the folder.
+/// Unpacks the files that the package's installation script needs, and runs that script. Then it rewrites the paths in
+/// the settings to point into the machine's folder.
 fn install(base: &Path, machine: &str) {
     let postinst = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/debian/postinst");
     let script = format!(

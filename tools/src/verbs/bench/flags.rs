@@ -151,8 +151,8 @@ impl SharedFlags {
         })
     }
 
-    /// Returns the number of groups. The flag has no default for the workload `bank`, which gets a group
-    /// for each core that its clients can load.
+    /// Returns the number of groups. The flag has no default only for the workload `bank`, which gets one group for
+    /// each core, but no more groups than clients.
     fn groups(&self) -> u32 {
         self.groups.unwrap_or(self.cores.min(self.clients))
     }

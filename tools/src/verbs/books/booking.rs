@@ -218,7 +218,7 @@ impl Booked for Transfer {
     }
 }
 
-/// The number of ids in one lookup. It leaves half of the reply free for ids that exist in several groups.
+/// The number of ids in one lookup. Half of the reply's capacity stays free for ids that exist in several groups.
 pub(super) const IDS_AT_ONCE: usize = 4_000;
 
 /// Records by id. An id maps to a list, because each group may have its own record with that id.

@@ -3,9 +3,11 @@
 //! The file is read in several passes, and only one part of it is in memory:
 //!
 //! 1. The first pass checks the file on its own.
-//! 2. If it has posts or voids, or ids that may be repeated, a second pass finds the rows that those concern.
-//! 3. The next pass checks it against the cluster, and simulates it on the present balances. If those would not
-//!    cover a row, the pass is repeated with a search for ids that failed earlier, because such rows move no money.
+//! 2. If the file has posts or voids, a second pass finds their pending transfers. That pass also compares the ids
+//!    that may be repeated.
+//! 3. The next pass checks the file against the cluster, and simulates it on the present balances. If the balances
+//!    would not cover a row, the pass is repeated with a search for ids that failed earlier, because rows with such
+//!    ids move no money.
 //! 4. The last pass sends the rows.
 
 mod balances;
@@ -399,8 +401,7 @@ fn send<T: Booked>(
 }
 
 impl LoadReport {
-    /// Adds a chain's outcome to the report. The chain is a range within these rows, and the rows begin on these lines
-    /// of the file.
+    /// Adds a chain's outcome to the report. `chain` is a range in `rows`, and `lines` has each row's line number.
     fn count<T: Booked>(
         &mut self,
         rows: &[T],

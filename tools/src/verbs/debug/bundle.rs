@@ -1,8 +1,8 @@
 //! `quorate debug bundle` collects what support needs to understand a cluster, in one JSON file.
 //!
-//! The bundle is made only from the nodes' reports about themselves, which an operator's certificate
-//! may read. It never reads the ledger, the map of regions, log lines or the values of settings, so it
-//! has no account, no amount and no secret.
+//! The bundle is made only from the nodes' reports about themselves, which an operator's certificate may read. It never
+//! reads the ledger, the map of regions, log lines or the values of settings, so it contains no accounts, amounts or
+//! secrets.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -81,7 +81,7 @@ pub(super) fn run(bundle: &Arguments, output: Output) -> Result<Answer, Failure>
     Ok(Answer::done(formatted(output, &report, |_| line.clone())))
 }
 
-/// Returns the first page of the status, and the histograms, of each core of a node.
+/// For each core of a node, returns the first page of its status and its histograms.
 fn cores_of(contact: &Contact, address: &str, timeout: Duration) -> Vec<Value> {
     let host = address.parse::<engine::addresses::place::Place>().ok();
     let first =

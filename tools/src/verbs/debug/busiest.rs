@@ -50,7 +50,8 @@ pub(super) struct Arguments {
 struct Sums {
     calls: u64,
     events: u64,
-    /// The cores have run for different times, so their rates are added.
+    /// The sum of the cores' rates. It cannot be derived from the total count, because the cores have run for different
+    /// times.
     per_second: f64,
 }
 

@@ -38,9 +38,9 @@ impl Core {
 
 /// The answers of the cores of a cluster.
 pub(super) struct Answers<T> {
-    /// The id of each node whose cores have all answered, with their answers.
+    /// The nodes on which every core has answered, each with its id and its cores' answers.
     pub(super) nodes: Vec<(u32, Vec<T>)>,
-    /// The other nodes, with the reasons.
+    /// The other nodes, each with the reason why it has not answered.
     pub(super) silent: Vec<(Place, QueryError)>,
 }
 

@@ -1,7 +1,7 @@
 //! `quorate debug histograms` follows a running cluster, and writes its latencies as HdrHistogram's interval log.
 //!
-//! The cores count from their start, so an interval is the difference between two readings of a core. The values of a
-//! node that does not answer appear in the first interval in which it does again.
+//! The cores count from their start, so an interval is the difference between two readings of a core. If a node does
+//! not answer, its values appear in the first interval in which it answers again.
 
 use std::collections::BTreeMap;
 use std::io::LineWriter;
@@ -74,7 +74,8 @@ fn read(core: &mut Core) -> Result<Reading, QueryError> {
     let (mut all, mut argument) = (page(0)?, 1);
     for _ in 0..PAGES_MAX {
         let labelled = page(argument)?;
-        // A node below level 7 has no labels, and answers every request with its stages.
+        // A node below format level 7 has no labelled histograms, and answers every request with the histograms of its
+        // stages.
         if !labelled.iter().any(|(tag, _)| tag.contains('/')) {
             break;
         }
@@ -133,7 +134,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (mut began, mut intervals) = (Duration::ZERO, 0);
     let lines = std::iter::from_fn(|| {
         (began < end).then_some(())?;
-        // Intervals end at multiples of their length, unless a reading has taken longer than that.
+        // Intervals end at multiples of their length, unless a reading has taken longer than one interval.
         let due = began.as_nanos() / arguments.interval.as_nanos() + 1;
         let due = Duration::from_nanos_u128(due * arguments.interval.as_nanos());
         polling::pause(due.min(end).saturating_sub(elapsed()));

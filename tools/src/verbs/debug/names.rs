@@ -7,12 +7,12 @@ use engine::node::telemetry::application::ApplicationNames;
 
 use crate::nodes::Nodes;
 
-/// The names of an application, or those of the built-in ledger by default.
+/// The operation names of an application. The default value has the names of the built-in ledger's operations.
 #[derive(Default)]
 pub(super) struct OperationNames(Option<ApplicationNames>);
 
 impl OperationNames {
-    /// Asks the cluster. The caller reports the nodes that do not answer.
+    /// Fetches the names from the cluster. Reporting the nodes that do not answer is left to the caller.
     pub(super) fn fetch(nodes: &Nodes, timeout: Duration) -> Self {
         let discovery = nodes.discover_any(timeout).ok();
         Self(discovery.and_then(|discovery| discovery.application))

@@ -1,4 +1,4 @@
-//! Gives the demo's books currencies, named customers and descriptions.
+//! Adds currencies, named customers and descriptions to the demo's books.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::{CUSTOMERS, Demo};
 
 const DOLLAR: u32 = 840;
 
-/// The name and the description of each account. Those in dollars end in `usd`.
+/// The name and the description of each account. The names of dollar accounts end in `usd`.
 const ACCOUNTS: [(&str, &str); 7] = [
     ("bank", "Money at the bank"),
     ("bakery", "Current account of a bakery"),
@@ -51,7 +51,7 @@ fn check(sent: Result<Pending<CreateResult>, LedgerClientError>) -> Result<(), S
         })
 }
 
-/// Fills the books of the first region. It has only one ledger if there are other regions.
+/// Fills the books of the first region. If there are other regions, the first region has only one ledger.
 pub(super) fn add(demo: &Demo) -> Result<(), String> {
     let client =
         LedgerClient::connect(1, &[demo.nodes()[0].address]).map_err(|error| error.to_string())?;

@@ -1,8 +1,7 @@
 //! Copies the source's accounts with their timestamps.
 //!
 //! - An account is created with zero balances, which its transfers then rebuild.
-//! - An account that a transfer has closed is created open, and the copy of that transfer closes it
-//!   again.
+//! - If a transfer has closed an account, the account is created open, and copying that transfer closes it again.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::{AccountFilter, QueryFilter};
@@ -31,7 +30,7 @@ pub(super) fn page(import: &mut Import, from: u64) -> Result<Vec<Account>, Failu
 pub(super) fn take_over(import: &mut Import, next: &mut u64, known: u64) -> Result<(), Failure> {
     loop {
         let mut accounts = page(import, *next)?;
-        // Leave a linked chain that continues beyond this page for the next page.
+        // If a linked chain continues beyond this page, leave the whole chain for the next page.
         let linked = |account: &Account| account.flags().has(AccountFlags::LINKED);
         let whole = accounts.iter().rposition(|account| !linked(account));
         accounts.truncate(whole.map_or(0, |last| last + 1));

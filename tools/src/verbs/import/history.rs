@@ -43,8 +43,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Reads to the end of the history, and returns the number of new transfers. It calls `on_page`
-    /// with each page, and with the total after it.
+    /// Reads to the end of the history, and returns the number of new transfers. It calls `on_page` with each page and
+    /// the running total of transfers.
     pub(super) fn read(
         &mut self,
         source: &mut Client,

@@ -19,8 +19,8 @@ use crate::catalogue::cluster;
 use crate::client::fresh_id;
 use crate::failure::Failure;
 
-/// Fails if an account of an open pending transfer has been closed since, because the transfer
-/// could then not be recreated.
+/// Fails if a pending transfer is still open but one of its accounts has since been closed. The new cluster would
+/// refuse to create that transfer.
 pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<(), Failure> {
     let closed = closed_accounts(import, history)?;
     let found = history.open.values().find_map(|change| {
@@ -45,8 +45,8 @@ pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<()
     Err(failure.with_fix(fix))
 }
 
-/// Returns the closed accounts among those of the open pending transfers. An account is left out if one
-/// of these transfers has closed it.
+/// Returns the closed accounts that open pending transfers use, except accounts that one of these transfers has closed
+/// itself.
 fn closed_accounts(import: &mut Import, history: &History) -> Result<BTreeSet<u128>, Failure> {
     let (mut ids, mut closing) = (BTreeSet::new(), BTreeSet::new());
     for change in history.open.values() {
@@ -116,9 +116,10 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
     Ok(())
 }
 
-/// Does a dry run, and fails if the new cluster would refuse one of these transfers. They are not
-/// `imported`, so a real refusal would use up their ids. The dry run therefore has other ids, and
-/// its chain ends in an invalid event so that nothing is booked.
+/// Does a dry run, and fails if the new cluster would refuse one of these transfers.
+///
+/// The transfers lack the flag `imported`, so a real refusal would use up their ids. The dry run therefore uses other
+/// ids, and its chain ends in an invalid event so that nothing is booked.
 fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
     let ids = Vec::from_iter(events.iter().map(|event| event.id.get()));
     let there = import
@@ -166,9 +167,8 @@ fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
 /// Records the original timeout and flags of these transfers, so that the ledger recognizes a
 /// client's retry of the original request.
 ///
-/// The record is a transfer id that is derived from the original transfer, and that the ledger
-/// remembers as failed. To make it fail, it is sent as a void of a nonexistent transfer, which changes
-/// nothing else.
+/// Each record is a transfer id that is derived from the original transfer, and that the ledger remembers as failed. To
+/// make that id fail, the import uses it to void a nonexistent transfer, which changes nothing else.
 fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Failure> {
     let witness = |change: &ChangeEvent| {
         let id = witness_id(&tables::changes::transfer(change));

@@ -21,8 +21,8 @@ pub(super) struct ResumePoint {
     pub(super) known: u64,
 }
 
-/// Derives the resume point from the newest timestamps in the new cluster, newest first. It goes
-/// back one full batch, because the last request may have been applied only in part.
+/// Derives the resume point from the new cluster's newest timestamps, which are in descending order. The point lies one
+/// full batch back, because the last request may have been applied only in part.
 fn resume_point_of(newest: &[u64]) -> ResumePoint {
     ResumePoint {
         next: newest.get(BATCH - 1).copied().unwrap_or(0),
@@ -73,8 +73,8 @@ pub(super) fn of_transfers(import: &mut Import) -> Result<ResumePoint, Failure> 
         let page: Vec<Transfer> = import
             .target
             .request(|client| client.query_transfers(&filter))?;
-        // A transfer without the flag `imported` can only be one that an earlier run recreated, so
-        // the source must have them all. One imported transfer is checked too, as a sample.
+        // A transfer without the flag `imported` must be an open pending transfer that an earlier run copied with a new
+        // timestamp, so the source must have every such transfer. One imported transfer is checked too, as a sample.
         let is_imported = |one: &&Transfer| one.flags().has(TransferFlags::IMPORTED);
         let mut of_source: Vec<&Transfer> = page.iter().filter(|one| !is_imported(one)).collect();
         let mut imported = page.iter().filter(is_imported);

@@ -19,8 +19,7 @@ use super::{BATCH, Import, display_instant};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
-/// The mask that is XORed with the id of an expired transfer to get the id of the void that
-/// replaces its expiry.
+/// An expiry is imported as a void. The void's id is the id of the expired transfer, XORed with this mask.
 const EXPIRY_BITS: u128 = 0x7175_6f72_6174_6520_6578_7069_7279_0001;
 
 /// The state of replaying the source's transfers into the new cluster.
@@ -132,8 +131,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Creates the batched transfers. Those that an interrupted run has already created are only
-    /// checked for the same timestamp.
+    /// Creates the batched transfers. If an interrupted run has already created a transfer, only its timestamp is
+    /// compared.
     fn send(&mut self, import: &mut Import) -> Result<(), Failure> {
         self.count += self.batch.len() as u64;
         let is_known = self.batch.first();
@@ -201,7 +200,7 @@ impl Replay {
     }
 }
 
-/// Returns the transfer of a change with the flag `imported` and without a timeout.
+/// Returns the transfer of a change, with the flag `imported` set and the timeout cleared.
 fn imported(change: &ChangeEvent) -> Transfer {
     let flags = TransferFlags(change.transfer_flags.get()) | TransferFlags::IMPORTED;
     Transfer {

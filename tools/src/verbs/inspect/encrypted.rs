@@ -11,8 +11,8 @@ pub(super) fn name_of(path: &Path) -> Option<Name> {
     Name::parse(path.file_name()?.to_str()?)
 }
 
-/// Returns whether a file is an encrypted sealed segment. It must have the name of one, and either
-/// an encryption header or a location in an encrypted data folder.
+/// Returns whether a file is an encrypted sealed segment. The file must be named like a sealed segment, and must either
+/// have an encryption header or lie in an encrypted data folder.
 pub(super) fn is_sealed(path: &Path) -> bool {
     let is_in_encrypted = || {
         path.ancestors()

@@ -53,8 +53,8 @@ struct IntegrityReport {
     schema_version: u32,
     folder: String,
     intact: bool,
-    /// True if a core has no log file in a node's folder, or if any other kind of folder has no sealed
-    /// segment.
+    /// True if there was nothing to verify: in a node's folder, a core has no log file, and in any other folder, there
+    /// is no sealed segment.
     empty: bool,
     /// The number of sealed segments. `bytes` is their total size.
     files: u64,

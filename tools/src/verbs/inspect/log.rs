@@ -107,7 +107,7 @@ pub(super) struct CoreLog {
 }
 
 impl CoreLog {
-    /// Returns whether the log has no file, and no damage that would explain that.
+    /// Returns whether the log has no file, although no damage was found that would explain the absence.
     pub(super) fn is_empty(&self) -> bool {
         self.files.is_empty() && self.damage.is_empty()
     }
@@ -202,7 +202,7 @@ pub(super) struct DamageLine {
     offset: u64,
     bytes: u64,
     kind: String,
-    /// The group of the lost records, or `None` if their headers are lost too.
+    /// The group of the lost records, or `None` if the records' headers are lost too.
     group: Option<u64>,
     first_index: Option<u64>,
     last_index: Option<u64>,

@@ -117,8 +117,10 @@ pub(super) fn of_core(
         .collect())
 }
 
-/// Checks the files of an encrypted manifest, whose list cannot be read. They are taken to be its
-/// snapshot, and the group's chapters (files of transfers) up to the last one that exists.
+/// Checks the files of an encrypted manifest.
+///
+/// Its list of files cannot be read, so the list is assumed to be the manifest's snapshot and the group's chapters
+/// (files of transfers), up to the last chapter that exists.
 fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut ManifestLine) {
     let of = |kind, number| Name {
         kind,

@@ -132,8 +132,8 @@ impl DamageLine {
 }
 
 impl SegmentReport {
-    /// Reports damage if the segment's content does not match the cluster, or the group and first
-    /// index in its file name. Such a file is intact but misplaced.
+    /// Reports damage if the segment belongs to another cluster, or if its group or first index differs from what its
+    /// file name says. Such a file is intact but misplaced.
     pub(super) fn check_file_name(&mut self, path: &Path, cluster: u128) {
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.and_then(Name::parse);

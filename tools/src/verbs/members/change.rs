@@ -90,12 +90,12 @@ fn parse_replacement(text: &str) -> Result<(u32, Newcomer), String> {
     ))
 }
 
-/// A function that returns the id of the node at an address, or the reason why none answers.
+/// A function that returns the id of the node at an address, or the reason why no node answers there.
 type NodeAt<'a> = &'a dyn Fn(&Place) -> Result<u32, String>;
 
 impl Change {
-    /// Returns the target configuration with this change applied and its number unchanged, or the
-    /// reason why the change is invalid.
+    /// Applies this change to the target configuration, and returns the result or the reason why the change is invalid.
+    /// The configuration's serial number stays unchanged.
     pub(super) fn applied(
         &self,
         present: &Target,

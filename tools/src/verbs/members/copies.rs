@@ -59,8 +59,8 @@ impl fmt::Display for GroupLines {
     }
 }
 
-/// Describes how many copies are made, and how many nodes may fail during and after the change. Fails
-/// if a group could not complete it with the nodes that answer.
+/// Describes how many copies the change will create, and how many nodes may fail during and after it. Fails if some
+/// group could not complete the change with the nodes that answer.
 pub(super) fn cost(survey: &Survey<'_>, assignment: &Assignment) -> Result<String, String> {
     let first = assignment.pool.target_with(&assignment.voters[0]);
     let quorum = first.quorum(false).map_err(|error| error.to_string())?;

@@ -151,8 +151,8 @@ impl fmt::Display for MembersReport {
     }
 }
 
-/// Describes how many nodes may fail during and after the change. Fails if too few nodes answer for
-/// a quorum before or after it.
+/// Describes how many nodes may fail during and after the change. Fails if the nodes that answer are not a quorum of
+/// both the old and the new configuration.
 pub(super) fn cost(survey: &Survey<'_>, target: &Target) -> Result<String, String> {
     let present = &survey.newest;
     let answers = |node: &&u32| survey.answers.contains_key(node);

@@ -1,5 +1,5 @@
-//! Gathers what a plan is made from: a table of sites, a map of regions, files of rules, and a running
-//! bank's own measurements. Later sources in that order replace what earlier ones say.
+//! Gathers the inputs of a plan: a table of sites, a map of regions, files of rules, and a running bank's own
+//! measurements. Each of these sources overrides those listed before it.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::refusal;
 use crate::verbs::status::bank::{fetch, in_no_region};
 use crate::verbs::{bench as benchmark, rules};
 
-/// The lower limit of the default number of nodes, which is the fewest that survive a failure.
+/// The lowest default for the number of nodes. It is the smallest cluster that survives a failure.
 const NODES_MIN: usize = 3;
 
 fn wrong(cause: String, location: &str, fix: &str) -> Failure {
@@ -210,10 +210,9 @@ fn running(world: &mut World, region: &RegionView) -> Cluster {
     cluster
 }
 
-/// Adds the round trips between the nodes that answer for their regions.
+/// Adds the round trips between regions, as measured between the nodes that report for those regions.
 fn add_links(world: &mut World, bank: &Bank) {
-    // Links to the queried region are skipped, because they may lead to another node than the queried
-    // one.
+    // Skip links to the queried region, because they may lead to a different node than the one that was queried.
     for to in bank.regions.iter().filter(|to| to.name != bank.seen_from) {
         for from in &bank.regions {
             if let Some(trip_ns) = from.links.get(&to.name).and_then(|link| link.round_trip_ns) {

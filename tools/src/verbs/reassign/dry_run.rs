@@ -20,11 +20,11 @@ struct SplitPlan {
     dry_run: bool,
     /// The split, or `None` if the ledgers have been split off already.
     split: Option<Pending>,
-    /// The ledgers without accounts among those that were given as single numbers. Such a number may be a typing
-    /// error, while a range usually includes ledgers for later use.
+    /// The ledgers that were given as single numbers and have no accounts. Such a number may be a typo, whereas a range
+    /// usually includes ledgers for later use.
     without_accounts: Vec<u32>,
-    /// The reason why the search for accounts has ended early. An operator need not have the right to read accounts, so
-    /// this is no error.
+    /// The reason why the search for accounts has ended early. This is not an error, because an operator may lack the
+    /// right to read accounts.
     unchecked_because: Option<String>,
 }
 

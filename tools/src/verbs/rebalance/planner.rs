@@ -1,5 +1,5 @@
-//! Chooses the moves that make the load of the cores more equal. It is a pure function, which
-//! greedily reduces the sum of the squares of their loads.
+//! Chooses the moves that even out the load of the cores. The planner is a pure function, which greedily reduces the
+//! sum of the squares of the cores' loads.
 //!
 //! - A move must help in every period of the measurement, so a short burst causes none.
 //! - A move shifts at most three quarters of the difference in load between its two cores. The opposite
@@ -13,19 +13,18 @@ use machine::ids::NodeId;
 pub(super) const PERIODS: usize = 3;
 /// The most moves in one plan.
 pub(super) const MOVES_MAX: usize = 64;
-/// Two cores are unequal if they differ by this fraction of the busier one's load, and also by
+/// Two cores count as imbalanced if their loads differ by this fraction of the higher load, and also by
 /// `DIFFERENCE_MIN` of a core's time.
 const IMBALANCE_MIN: f64 = 0.2;
 const DIFFERENCE_MIN: f64 = 0.01;
-/// The smallest and the largest fraction of that difference that a move may carry.
+/// The smallest and the largest fraction of two cores' difference in load that one move may shift.
 const CARRIED_MIN: f64 = 0.005;
 const CARRIED_MAX: f64 = 0.75;
 /// The smallest fraction of a core's time that is worth a move.
 const LOAD_MIN: f64 = 0.002;
-/// Moving a copy transfers data, so it is preferred to moving a leader only if it gains this many
-/// times as much.
+/// Moving a copy transfers data, so it is chosen over moving a leader only if its gain is this many times as large.
 const COPY_COST: f64 = 4.0;
-/// A disk that is this full gets no copy from a disk that is emptier by more than `DISK_MARGIN`.
+/// A disk that is this full receives no copy from a disk that is emptier by more than `DISK_MARGIN`.
 const DISK_CROWDED: f64 = 0.8;
 const DISK_MARGIN: f64 = 0.01;
 
@@ -36,7 +35,7 @@ pub(super) type Load = [f64; PERIODS];
 pub(super) struct MeasuredNode {
     pub(super) id: NodeId,
     pub(super) site: String,
-    /// For each core, the load of the groups that are too small to be listed.
+    /// For each core, the combined load of the groups that are too small to be listed individually.
     pub(super) cores: Vec<Load>,
     pub(super) is_resting: bool,
     pub(super) disk_used_ratio: f64,
@@ -50,9 +49,9 @@ pub(super) struct MeasuredGroup {
     /// False if the group is not led by its preferred leader, as when another node is nearer to a quorum.
     /// A new preference would then have no effect.
     pub(super) follows_preference: bool,
-    /// The load on every voter.
+    /// The load that applying entries puts on every voter.
     pub(super) applying: Load,
-    /// The further load on the leader.
+    /// The additional load that requests put on the leader.
     pub(super) requests: Load,
 }
 
@@ -89,8 +88,8 @@ pub(super) fn plan(nodes: &[MeasuredNode], groups: Vec<MeasuredGroup>) -> Vec<Mo
     planner.moves
 }
 
-/// Returns the load of the busiest core that runs one of the groups `watched`. With `may_move`, that is after the
-/// moves that [`plan`] would choose.
+/// Returns the load of the busiest core that runs one of the `watched` groups. With `may_move`, it returns the load
+/// after the moves that [`plan`] would choose.
 pub(super) fn peak(
     nodes: &[MeasuredNode],
     groups: Vec<MeasuredGroup>,
@@ -124,7 +123,7 @@ pub(super) fn sum(one: Load, other: Load) -> Load {
 }
 
 impl MeasuredGroup {
-    /// Returns the load of the voter with this rank.
+    /// Returns the group's load on the voter at this position in `voters`.
     pub(super) fn load_on(&self, rank: usize) -> Load {
         match rank {
             0 => sum(self.applying, self.requests),
@@ -136,7 +135,7 @@ impl MeasuredGroup {
 /// A possible move. Its group and its destination are positions in the planner's lists.
 struct Candidate {
     group: usize,
-    /// The position among the group's voters of the one that gives up load.
+    /// The position, among the group's voters, of the voter that gives up load.
     rank: usize,
     to: usize,
     kind: MoveKind,
@@ -189,8 +188,8 @@ impl<'a> Planner<'a> {
             .min_by(|one, other| other.gain.total_cmp(&one.gain))
     }
 
-    /// Returns the move that relieves one of a group's voters at the expense of the node `to`, if it is
-    /// permitted and helps.
+    /// Returns the move that shifts load from one of a group's voters to the node `to`, if that move is permitted and
+    /// helps.
     fn candidate(&self, position: usize, rank: usize, to: usize) -> Option<Candidate> {
         let group = &self.groups[position];
         let from = group.voters[rank];

@@ -1,12 +1,15 @@
-//! Chooses the groups to split, and the ledgers that each gives away. It is a pure function.
+//! Chooses the groups to split, and the ledgers that each of them gives to its new group. The choice is a pure
+//! function.
 //!
 //! A split cannot be undone. So it is proposed only if a model of the cluster predicts that the busiest core has
 //! clearly less to do after the split than before, in every period of the measurement.
 //!
-//! - The new group runs on the core that its number selects, on its parent's nodes or on those to which it can
+//! - The new group runs on the core that its number selects. It runs on its parent's nodes, or on nodes to which it can
 //!   move.
-//! - Each part costs more than its share of the transfers, and much more for each chain that crosses to the other.
-//! - Ledgers that the measurement has not listed stay, and a chain with an unnamed ledger counts as crossing.
+//! - After a split, each of the two groups costs more than its share of the transfers. A chain that spans both groups
+//!   costs much more.
+//! - Ledgers that the measurement has not listed stay in their group. A chain with such a ledger is assumed to span
+//!   both groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +18,24 @@ use engine::monitor::load::OTHER_LEDGERS;
 
 use super::planner::{self, Load, MeasuredGroup, MeasuredNode, PERIODS, mean, sum};
 
-/// The load on its leader, as a fraction of a core, from which a group counts as busy.
+/// A group counts as busy if its leader needs at least this fraction of a core.
 const BUSY_MIN: f64 = 0.1;
 
 /// The factor by which a transfer costs more after a split, because requests are divided and ids are checked in the
 /// other group.
 const SPLIT_COST: f64 = 1.2;
 
-/// The cost of a chain over two groups to each of them, in plain transfers. Such chains run at about a twelfth of the
-/// rate of plain transfers.
+/// The cost, to each group, of a chain that spans two groups, measured in plain transfers. Such chains run at about a
+/// twelfth of the rate of plain transfers.
 const CROSSING_COST: f64 = 12.0;
 
-/// The fraction of its load by which a split must relieve the busiest core.
+/// A split must reduce the load of the busiest core by at least this fraction.
 const GAIN_MIN: f64 = 0.1;
 
-/// Two ledgers stay in one group if this fraction of the less busy ledger's transfers is in chains that
-/// also involve the other ledger. Parting them would then cost more than that ledger's transfers do.
+/// Two ledgers stay in one group if this fraction of the less busy ledger's transfers is in chains that also involve
+/// the other ledger.
+///
+/// Separating the two ledgers would then cost more than all transfers of the less busy ledger.
 const CHAINED_MIN: f64 = 1.0 / CROSSING_COST;
 
 #[derive(Default)]
@@ -46,7 +51,7 @@ pub(super) struct MeasuredLedgers {
 #[derive(Clone, Copy)]
 pub(super) struct Cluster<'a> {
     pub(super) nodes: &'a [MeasuredNode],
-    /// The number of all groups, which the next new group gets.
+    /// The number of groups in the cluster. It is also the number that the next new group gets.
     pub(super) group_count: u64,
     /// True if groups can move between the nodes.
     pub(super) may_move: bool,
@@ -60,7 +65,7 @@ pub(super) struct Split {
     pub(super) load_ratio: f64,
     /// The fraction of the group's transfers that are in these ledgers.
     pub(super) transfers_ratio: f64,
-    /// The load of the busiest core that runs the group, and that which is expected for the two parts.
+    /// The load of the busiest core that runs the group. The next field is the load that is expected after the split.
     pub(super) ratio_before: f64,
     pub(super) ratio_after: f64,
 }
@@ -72,8 +77,8 @@ struct Part {
     crossing_chains: Load,
 }
 
-/// Returns the splits in the order in which they must be made, which gives each new group its number. None of them
-/// moves a ledger that is `staying`.
+/// Returns the splits in the order in which they must be made, because that order decides each new group's number. No
+/// split moves a ledger that is in `staying`.
 pub(super) fn plan(
     cluster: Cluster<'_>,
     groups: &[MeasuredGroup],
@@ -152,8 +157,10 @@ impl MeasuredLedgers {
         }
     }
 
-    /// Divides a group's ledgers into two parts whose transfer rates are as equal as possible, and returns the one that
-    /// moves to the new group. Ledgers that often occur in the same chain of linked transfers stay in the same part.
+    /// Divides a group's ledgers into two parts whose transfer rates are as equal as possible, and returns the part
+    /// that moves to the new group.
+    ///
+    /// Ledgers that often occur in the same chain of linked transfers stay in the same part.
     fn leaving_part(&self, group: u64, staying: &BTreeSet<u32>) -> Option<Part> {
         let rates = self.rates.get(&group)?;
         let listed = rates.values().copied().fold(Load::default(), sum);
@@ -168,7 +175,7 @@ impl MeasuredLedgers {
         sets.sort_by(|one, other| mean(other.1).total_cmp(&mean(one.1)));
         let (mut leaving, mut rate) = (BTreeSet::new(), Load::default());
         for (ledgers, more) in sets {
-            // Take a set if that brings the part nearer to one half.
+            // Add a set of ledgers to the leaving part if that brings the part's rate nearer to half of the total.
             if 2.0 * mean(rate) + mean(more) < mean(total) {
                 leaving.extend(ledgers);
                 rate = sum(rate, more);

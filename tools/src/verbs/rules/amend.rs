@@ -148,8 +148,8 @@ impl Customers {
         })
     }
 
-    /// Returns each customer that has the mark. The `bool` is false for an owner that has the mark in
-    /// only some of the groups.
+    /// Returns each customer that has the mark. The `bool` is false for an owner that has the mark in only some of the
+    /// groups.
     fn marked(&self, client: &mut Client) -> Result<BTreeMap<u128, bool>, Failure> {
         let (connection, directory) = (&self.connection, self.connection.nodes.directory(client)?);
         let (page, marked) = if let Some(ledger) = self.ledger {
@@ -195,7 +195,7 @@ pub(super) fn mark(arguments: &MarkArguments, output: Output) -> Result<Answer, 
         None,
         output,
     )?;
-    // The marks are already set, so do not fail if the node cannot say whether they have an effect.
+    // The marks are already set, so do not fail if the node cannot say whether any rule uses them.
     let filter = MarkedFilter::new(customers.name, true, u32::MAX);
     if let Ok((page, _)) = rulebook::customers::marked_page(&mut client, 0, &filter) {
         _ = check_mark(customers.name, &page);

@@ -53,8 +53,8 @@ struct Signed {
     cluster: u64,
     version: u64,
     hash: String,
-    /// The key's name in this file of rules. It is `None` if the file does not list the key, as for an
-    /// approver of only the previous version.
+    /// The key's name in this file of rules. It is `None` if the file does not list the key, for example because the
+    /// key belongs to an approver of the previous version only.
     approver: Option<String>,
     signatures: usize,
     /// The number of signatures that were removed, because the file has changed since they were made.
@@ -69,7 +69,7 @@ fn unusable(path: &Path, cause: impl ToString) -> Failure {
     )
 }
 
-/// Writes a file durably and as a whole. It replaces an existing one only if `replaces` is true.
+/// Writes a file durably and atomically. It replaces an existing file only if `replaces` is true.
 fn write(path: &Path, text: &str, mode: u32, replaces: bool) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let folder = path.parent().ok_or(ErrorKind::IsADirectory)?;

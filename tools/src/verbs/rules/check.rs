@@ -50,7 +50,7 @@ pub(super) struct Review {
     pub(super) is_known: bool,
     differences: Vec<Difference>,
     differences_from_waiting: Vec<Difference>,
-    /// The approvers who have yet to prove by a signature that they have their keys.
+    /// The approvers who must still sign, to prove that they hold their keys.
     pub(super) unproven: Vec<String>,
     /// The approvers whose signatures count.
     pub(super) signed_by: Vec<String>,
@@ -132,7 +132,7 @@ pub(super) fn review_in(
     .map_err(|error| mistake(path, error))?;
     let active = stored::active(client).map_err(|error| connection.failure(error))?;
     let hash = active.state.newest_hash;
-    // The version's record may be lost or out of reach. The file's own signatures are shown then.
+    // The version's audit record may be lost or unreachable. In that case, show the file's own signatures.
     let is_known = hash == file.version.hash();
     let accepted = is_known.then(|| stored::newest(client).ok()?.1).flatten();
     let known = Known {
@@ -222,9 +222,10 @@ fn review(
     })
 }
 
-/// Returns the new approvers who have yet to sign to prove that they hold their keys, and warns of
-/// keys that perhaps nobody holds. A first version needs only two signatures, so for it only
-/// approvers with a placeholder key are returned.
+/// Returns the new approvers who must still sign to prove that they hold their keys, and warns of keys that perhaps
+/// nobody holds.
+///
+/// A first version needs only two signatures, so in that case only the approvers with a placeholder key are returned.
 fn unproven(version: &Version, newest: Option<&Policy>, warnings: &mut Vec<String>) -> Vec<String> {
     let (approvers, mut unproven) = (&version.policy().approvers, Vec::new());
     let signers = version.signers(approvers);

@@ -245,9 +245,11 @@ fn wait(
     Ok(is_in_force)
 }
 
-/// Commits a no-op entry in a group. A restarted node applies only the entries that a later entry
-/// shows to be committed. Without the no-op, a restarted leader would begin to replicate its log
-/// before it knows the new residency (the sites that may hold the data).
+/// Commits a no-op entry in a group.
+///
+/// A restarted node applies an entry only if a later entry shows that it is committed. Without the no-op, a restarted
+/// leader would begin to replicate its log before it has applied the new residency rule (the sites that may hold the
+/// data).
 fn confirm(connection: &Connection, client: &mut Client, group: u64) -> Result<(), Failure> {
     let no_limits = TableRows::default().as_bytes().to_vec();
     let reply = client.request(GroupId(group), RAISE_LIMITS, no_limits);

@@ -317,7 +317,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
         .map_err(|error| refused(error.to_string()))?
         .trim()
         .to_owned();
-    // A file that this user cannot change, such as a mounted secret, keeps the permissions of its owner.
+    // Revoke other users' access to the file. An error is ignored, because a mounted secret cannot be changed.
     if let Ok(mode) = path
         .metadata()
         .map(|about| about.permissions().mode() & 0o7777)

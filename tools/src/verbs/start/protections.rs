@@ -1,5 +1,7 @@
-//! Records which protections, such as tokens, the command's own ports have had, in addition to those that the
-//! engine records. It also formulates the refusal of a start that omits one.
+//! Remembers which protections, such as tokens, the ports of `quorate start` have had, so that a later start cannot
+//! omit one by accident.
+//!
+//! The engine records its own protections separately. This file also builds the error for such a start.
 
 use engine::Options;
 use engine::folder::Folder;
@@ -30,7 +32,7 @@ fn of_ports(arguments: &Arguments) -> [Protection; 2] {
     ]
 }
 
-/// Fails if the start lacks a protection that the node has had.
+/// Fails if this start lacks a protection that the node had in an earlier run.
 pub(super) fn check(
     arguments: &Arguments,
     options: &Options,
@@ -56,7 +58,7 @@ fn require(arguments: &Arguments, protections: &[Protection]) -> Result<(), Fail
     })
 }
 
-/// Records the protections of a starting node's ports in its folder.
+/// Records the protections of a starting node's ports in the node's data folder.
 pub(super) fn remember(arguments: &Arguments) -> Result<(), Failure> {
     let folder = &arguments.data_dir;
     if Folder::peek(folder, arguments.cluster).is_err() {

@@ -175,8 +175,8 @@ impl Operated {
         Ok(())
     }
 
-    /// Checks the settings as a start would, if one that needs a restart has changed. Other reloads
-    /// skip this, so that they do not depend on a key service, for example.
+    /// If a setting that needs a restart has changed, checks all settings as a start would. Other reloads skip this
+    /// check, so that they do not depend on a key service, for example.
     fn check_for_restart(&self, arguments: &Arguments) -> Result<(), Failure> {
         let (old, new) = (
             self.in_force().settings.clone(),

@@ -51,7 +51,7 @@ pub(super) fn parse_election_timeout(text: &str) -> Result<u64, String> {
 }
 
 pub(super) fn stay(text: &str) -> Result<Retention, String> {
-    // Longer times are capped at this, because a lock's end date must have a four-digit year.
+    // Longer retention times are capped at this many days, because a lock's end date must have a four-digit year.
     const DAYS_MAX: u64 = 1_000_000;
     // A number without a unit means days.
     let days = |text: &str| {

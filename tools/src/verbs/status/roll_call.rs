@@ -9,7 +9,7 @@ use crate::nodes::{QueryError, in_parallel};
 
 pub(crate) struct NodeAnswer<T> {
     pub(crate) node: u32,
-    /// The nodes of the cluster as this node knows them. It is empty while the node starts.
+    /// The members of the cluster as this node knows them. The list is empty while the node starts.
     pub(crate) members: Vec<(u32, Place)>,
     pub(crate) status: T,
 }

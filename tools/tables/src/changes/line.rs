@@ -66,7 +66,7 @@ pub fn write(out: &mut Vec<u8>, change: &Change, cursor: &str) {
     out.push(b'\n');
 }
 
-/// A transfer or an expiry, which nearly all changes are.
+/// A change that is a transfer or an expiry, as nearly all changes are.
 #[derive(Serialize)]
 struct Movement<'a> {
     credit_account: Account,

@@ -207,7 +207,7 @@ fn sides(transfer: &Transfer) -> [u128; 2] {
     ]
 }
 
-/// Returns the accounts that are closed while a transfer is pending, each with its ledger.
+/// Returns the accounts that this closing transfer keeps closed while it is pending, each with its ledger.
 fn closed_by(transfer: &Transfer) -> impl Iterator<Item = (u128, u32)> {
     let flags = [TransferFlags::CLOSING_DEBIT, TransferFlags::CLOSING_CREDIT];
     let all = sides(transfer).into_iter().zip(flags);

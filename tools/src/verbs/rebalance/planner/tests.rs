@@ -6,7 +6,7 @@ use foundation::split_mix::SplitMix64;
 
 use super::*;
 
-/// Returns a node with one core for each letter, which names its site. A space means no location.
+/// Returns one single-core node for each letter. The letter names the node's site, and a space means no location.
 fn at_sites(letters: &str) -> Vec<MeasuredNode> {
     let node = |(id, site): (u32, char)| MeasuredNode {
         id: NodeId(id),
