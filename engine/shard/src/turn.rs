@@ -1,4 +1,4 @@
-//! The six stages of a turn, which is one pass of the event loop, and the timers that trigger one.
+//! The six stages of a *turn* (one pass of the event loop), and the timers that trigger a turn.
 
 pub mod apply;
 pub(crate) mod decide;
@@ -41,7 +41,7 @@ pub struct Turn {
     pub(crate) write_queue: WriteQueue,
     /// The Raft messages that wait to be sent, each with its receiver and the group's slot.
     pub(crate) outbound: Vec<(NodeId, u32, Message)>,
-    /// The earliest time at which a peer's delayed commit updates get an envelope of their own.
+    /// The earliest deadline at which a peer's delayed commit updates are sent in an envelope of their own.
     pub(crate) commit_updates_due: Option<Time>,
     /// The replies that wait to be sent to clients.
     pub(crate) replies: Replies,
@@ -152,8 +152,8 @@ impl Turn {
     /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, the latest
     /// time for delayed commit updates, or a proposal that a state machine has scheduled.
     pub(crate) fn next_deadline(&mut self, clock: &impl Clock) -> Time {
-        // The updates may wait twice their delay, because a sleep of less than a millisecond costs
-        // the driver more system calls than they do.
+        // Let the updates wait twice their delay, because sleeping for less than a millisecond costs the driver more
+        // system calls than sending them does.
         let updates = (self.commit_updates_due).map(|due| due.plus(commit_updates::DELAY_NS));
         let timers = self.timers.earliest().into_iter().chain(updates);
         let wake = timers.fold(self.next_heartbeat, Time::min);

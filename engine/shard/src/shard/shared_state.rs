@@ -1,4 +1,4 @@
-//! The state that the components of a shard share, which does no I/O.
+//! The state that the components of a shard share. None of it does I/O.
 
 use machine::ids::{GroupId, Time};
 use net::transport::{ConnectionId, Transport};

@@ -1,4 +1,4 @@
-//! The rules and optimizations that depend on the sites at which the nodes are.
+//! The rules and optimizations that depend on where the nodes are located (their *sites*).
 
 pub(super) mod relay;
 pub(super) mod residency;
@@ -14,7 +14,8 @@ use net::placement::NodeCore;
 pub(crate) struct Sites {
     /// The peers to which this node's site was sent on their present connection.
     informed: BTreeSet<(NodeId, Option<NodeCore>)>,
-    /// The peers and groups for which entries are withheld, each with the time since which they are.
+    /// The pairs of a peer and a group for which entries are withheld, each with the time at which the withholding
+    /// began.
     withheld: BTreeMap<(NodeId, u32), Time>,
     /// The groups whose data residency rules forbid this node itself to hold their data.
     outside: BTreeSet<u32>,

@@ -10,10 +10,11 @@
 //! report cannot vote, so an earlier report could prevent the group's first election. The exception is
 //! a group in which an operator has accepted a loss of data.
 //!
-//! A node also tells its peers from which groups its new groups were split, and which of them it leads. A
-//! parent group that has lost a split's log entry thus learns of that, and refuses writes until it has repeated
-//! the split. A core sends this report before it takes part in accepting a loss, and before it tells its clock, which
-//! a restarted leader needs from a majority. So the report arrives before the parent's first write.
+//! A node also tells its peers from which groups its new groups were split, and which of them it leads. If a parent
+//! group has lost a split's log entry, it thus learns of the loss, and refuses writes until it has repeated the split.
+//! A core sends this report before it takes part in accepting a loss, and before it answers a request for its clock. A
+//! restarted leader cannot write until a majority has sent its clocks, so the report arrives before the parent's first
+//! write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
@@ -49,7 +50,7 @@ use crate::shard::shared_state::SharedState;
 use crate::snapshot::{Snapshots, restoring};
 use crate::turn::decide;
 
-/// The time for which a core waits for the parent group's local replica to offer its files, once peers
+/// The time for which a core waits for the parent group's local replica to offer its files. The wait begins when peers
 /// report that the new group is running.
 const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 
@@ -64,7 +65,7 @@ type Build = fn(
     Time,
 ) -> Replica;
 
-/// A core's report to its peers.
+/// A core's report to its peers about the groups and splits that it knows.
 #[derive(Clone, PartialEq, Eq)]
 struct Report {
     groups: u64,
@@ -72,12 +73,13 @@ struct Report {
     running: u64,
     /// The parent and the number of each split-off group that the core leads.
     led: Vec<[U64; 2]>,
-    /// For each of the core's groups, the newest child whose state the node has.
+    /// For each of the core's groups, the newest child group whose state exists on this node.
     held: Vec<Held>,
 }
 
-/// A split-off group in a report. A node of format level 6 would read these fields as two pairs of a
-/// parent and a child. It ignores both, because in neither pair is the second number above the first.
+/// A split-off group in a report. A node of format level 6 would read these fields as two (parent, child) pairs.
+///
+/// It ignores both pairs, because it requires the child's number to be greater than the parent's.
 #[derive(Clone, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Held {
@@ -97,7 +99,7 @@ pub struct NodeSplits {
     led: Arc<Mutex<BTreeMap<u64, u64>>>,
     /// For each parent group, its newest child whose state this node has.
     held: Arc<Mutex<BTreeMap<u64, Child>>>,
-    /// The number of cores that have loaded their replicas, and added them to `held`.
+    /// The number of cores that have loaded their replicas and have added those replicas to `held`.
     cores_loaded: Arc<AtomicU16>,
     pub(super) group_count: Arc<AtomicU64>,
     pub(super) removals: NodeRemovals,
@@ -115,7 +117,7 @@ pub(crate) struct Splits {
     empty: BTreeSet<u64>,
     /// One more than the highest group in which the operator has accepted a loss.
     pub(crate) accepted: u64,
-    /// The number of groups that are known to have committed an entry, with the time at which that last rose.
+    /// The number of groups that are known to have committed an entry, with the time at which that number last rose.
     running: (u64, Time),
     /// The newest report, unless there is nothing to report.
     report: Option<Report>,
@@ -199,7 +201,7 @@ impl Splits {
         }
     }
 
-    /// Returns whether the peer on this connection has been sent what this core knows.
+    /// Returns whether this core's current report on splits has been sent to the peer on this connection.
     pub(super) fn has_reported_to(&self, connection: ConnectionId) -> bool {
         self.sent.get(&connection) == self.report.as_ref()
     }
@@ -374,8 +376,8 @@ impl Splits {
         }
     }
 
-    /// Handles a peer's report of how many groups it has. Replication restarts for the groups that the
-    /// peer has added, because it has dropped all earlier messages for them.
+    /// Handles a peer's report of how many groups it has. Replication restarts for the groups that the peer has added,
+    /// because the peer has dropped all earlier messages for them.
     pub(super) fn receive(
         &mut self,
         shared: &mut SharedState,
@@ -447,7 +449,7 @@ fn keep_newest(children: &mut BTreeMap<u64, Child>, parent: u64, child: Child) {
     *newest = child.max(*newest);
 }
 
-/// Returns the lowest group that would run on this core, and that it does not have.
+/// Returns the lowest-numbered group that belongs on this core and that the core does not have yet.
 fn next_group<I: Interfaces>(context: &Context<'_, I>) -> u64 {
     context.groups.replicas.len() as u64 * u64::from(context.setup.cores)
         + u64::from(context.setup.core)
@@ -487,8 +489,8 @@ fn add<I: Interfaces>(
     context.turn.timers.add_slot();
     context.turn.pulses.add_slot();
     replica.raft.tick(now, context.cluster.liveness_of(group));
-    // The preferred leader campaigns at once, because payments wait for this group and it has no
-    // earlier leader to disturb.
+    // The preferred leader campaigns at once, because payments are waiting for this new group, and there is no earlier
+    // leader to disrupt.
     if replica
         .preferred_leaders(context.setup)
         .find(|node| replica.raft.membership().is_voter(*node))

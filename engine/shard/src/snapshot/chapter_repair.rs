@@ -8,7 +8,7 @@
 //! - The copy in memory is tried first, so a single node repairs its files too.
 //! - A chapter has the same bytes on every replica, so any source will do if the length and the hash
 //!   match.
-//! - A repair that no source can serve is given up, and the scrub begins another in its next pass.
+//! - If no source can supply the chapter, the repair is abandoned. The scrub starts a new repair in its next pass.
 
 use bytes::Bytes;
 use machine::ids::{NodeId, Time};
@@ -126,8 +126,8 @@ impl ChapterRepair {
         Some(Piece { id, bytes, got })
     }
 
-    /// Takes the answer to a request, which is `None` if the source has failed. Returns false if the
-    /// repair has no request with this id.
+    /// Handles the answer to a request. `answer` is `None` if the source has failed. Returns false if the repair has no
+    /// request with this id.
     pub(super) fn answer(&mut self, id: u64, answer: Option<&Bytes>, now: Time) -> bool {
         let Some(piece) = self.inward.requested.iter_mut().find(|it| it.id == id) else {
             return false;

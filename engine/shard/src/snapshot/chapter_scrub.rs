@@ -1,11 +1,11 @@
-//! The chapter scrub, which rereads the files of a running node's chapters (immutable files of state),
-//! and has a corrupt one [repaired](super::chapter_repair).
+//! The chapter scrub. It rereads a running node's chapters (immutable files of state) from the disk, and starts a
+//! [repair](super::chapter_repair) if one is corrupt.
 //!
 //! - The state machine reads verified copies, so a corrupt file changes no answer. But the next start,
 //!   the peers and the backup need the file.
-//! - The scrub reads piece by piece on the file archive's thread, at the same rate as the log's scrub.
-//!   Turning off the log's scrub turns it off too.
-//! - A corrupt chapter is a trouble until it is repaired or found intact.
+//! - The scrub reads piece by piece on the file archive's thread, at the same rate as the log's scrub. Turning off the
+//!   log's scrub turns the chapter scrub off too.
+//! - A corrupt chapter is reported as a problem until it is repaired or found intact.
 //! - One chapter is read and one is repaired at a time.
 
 use std::collections::BTreeMap;
@@ -258,7 +258,7 @@ impl Snapshots {
         let Some(repair) = self.chapter_scrub.repair.take_if(is_it) else {
             return false;
         };
-        // A state machine that refuses the new copy has no more use for the chapter, or keeps its own
+        // The state machine may refuse the new copy. It then either no longer needs the chapter, or keeps its own
         // verified copy.
         let lent = Arc::new(Lent(contents.clone()));
         let machine = &mut context.groups[repair.slot].machine;
@@ -268,8 +268,8 @@ impl Snapshots {
         true
     }
 
-    /// Handles a file that could not be written. If it is the repaired chapter, leaves it to the next
-    /// pass of the scrub and returns true.
+    /// Handles a file that could not be written. If it is the chapter under repair, returns true. The next pass of the
+    /// scrub then tries again.
     pub(crate) fn repair_failed(&mut self, metrics: &mut Metrics, name: Name) -> bool {
         let is_it = |one: &mut ChapterRepair| one.inward.name == name;
         let has_failed = self.chapter_scrub.repair.take_if(is_it).is_some();

@@ -16,10 +16,10 @@
 //!   have the same bytes on every node.
 //! - The replica keeps serving from its old state until the restore begins, and serves nothing
 //!   during the restore.
-//! - A replica that started with damaged chapters fetches the files of its own manifest. That needs
-//!   no leader, and changes neither its log nor its Raft state. Its peers may have deleted such a
-//!   chapter after it was uploaded to the object store, so after failures the replica alternates
-//!   between its own snapshot and their newest one. It also looks for chapters in the object stores.
+//! - A replica that started with damaged chapters fetches the files of its own manifest. That needs no leader, and
+//!   changes neither its log nor its Raft state. Its peers may have deleted such a chapter after it was uploaded to the
+//!   object store, so after failures the replica alternates between its own snapshot and the peers' newest snapshot. It
+//!   also looks for chapters in the object stores.
 
 mod files;
 mod install;
@@ -101,7 +101,7 @@ impl FetchedSnapshot {
 struct Fetch {
     slot: u32,
     from: NodeId,
-    /// The object store from which chapters are read instead of from that peer.
+    /// If set, chapters are read from this object store instead of from the peer.
     store: Option<Source>,
     /// The position in the rotation of peers and object stores.
     source_index: usize,
@@ -112,7 +112,7 @@ struct Fetch {
     /// The time at which the fetch last made progress.
     progress_at: Time,
     tries: u32,
-    /// The end of the pause after a failure that would otherwise repeat at once.
+    /// The end of the pause after a failure. Without the pause, the failure would repeat at once.
     resume_at: Time,
 }
 
@@ -197,7 +197,7 @@ impl FetchStage {
         }
     }
 
-    /// Returns the `Manifest` stage with a request id that no reply has, so only a timeout ends it.
+    /// Returns the `Manifest` stage with a request id that matches no reply, so only a timeout ends the stage.
     fn awaiting_timeout() -> Self {
         Self::Manifest {
             number: NEWEST,
@@ -243,7 +243,8 @@ impl Fetch {
         }
     }
 
-    /// Switches a replica that lacks chapters between its own snapshot and a peer's newest.
+    /// For a replica that lacks chapters, switches between fetching its own snapshot and fetching a peer's newest
+    /// snapshot.
     fn alternate<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let replica = &context.groups[self.slot];
         let files = &replica.files;
@@ -332,8 +333,7 @@ impl Snapshots {
                     };
                     fetch.turn_to(next, now());
                     if fetch.tries >= limits::FETCH_TRIES_MAX {
-                        // A replica without a valid state cannot give up, but it lets the other
-                        // groups fetch first.
+                        // A replica without a valid state must keep trying, but it lets the other groups fetch first.
                         fetch.tries = 0;
                         fetch.pause(now());
                         fetch.alternate(context, now());

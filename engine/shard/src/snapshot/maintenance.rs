@@ -10,11 +10,11 @@
 //! - A crash between any two of these steps leaves either the older or the newer state intact.
 //! - The core writes one file at a time, in pieces, and spends a bounded share of each event-loop turn
 //!   on it.
-//! - Chapters that a state machine hands over are written by the archive's thread in parallel, even
-//!   during a long snapshot.
-//! - A file that could not be written is started again from its first piece after a pause. A state
-//!   machine cannot rewind a chapter that it produces piece by piece, so the rest of the interrupted
-//!   attempt is drawn and discarded first.
+//! - A state machine may hand the production of a chapter over to the archive's thread. That thread writes it in
+//!   parallel with the core's work, even during a long snapshot.
+//! - A file that could not be written is started again from its first piece after a pause. A state machine cannot
+//!   rewind a chapter that it produces piece by piece, so the rest of the interrupted attempt is produced and discarded
+//!   first.
 
 mod handing_down;
 mod in_progress;
@@ -44,8 +44,8 @@ use crate::snapshot::shortages::Shortages;
 /// The kind and the metadata of a file that is being written.
 enum Content {
     Chapter(u64),
-    /// The offer of this group's state to the new group that was split off at this index, with the
-    /// manifest of the offered snapshot.
+    /// An offer of this group's state to a new group. The fields are the log index of the split that created the new
+    /// group, and the manifest of the offered snapshot.
     Inheritance(Index, Option<Manifest>),
     Snapshot {
         last: EntryId,
@@ -114,8 +114,8 @@ impl Maintenance {
         }
     }
 
-    /// If a restart would replay the core's log for too long, queues a snapshot for each group in
-    /// which that saves enough time.
+    /// If a restart would take too long to replay the core's log, queues a snapshot for each group whose snapshot would
+    /// save enough replay time.
     pub(crate) fn bound_replay(&mut self, replicas: &mut [Replica], now: Time) {
         const LOOK_NS: u64 = 500_000_000;
         if now < self.looks_at_replay {
@@ -177,8 +177,10 @@ impl Maintenance {
         making.map(|making| making.slot)
     }
 
-    /// Returns whether the snapshot in progress is urgent, because a stop or other snapshots wait for it,
-    /// its group is halfway to needing the next one, or the replay after a crash is growing too long.
+    /// Returns whether the snapshot in progress is urgent.
+    ///
+    /// It is urgent if a shutdown or other snapshots wait for it, if its group is halfway to needing the next snapshot,
+    /// or if the replay after a crash is growing too long.
     pub(crate) fn is_late(&self, replicas: &[Replica], snapshot_bytes: u64) -> bool {
         self.making.as_ref().is_some_and(|making| {
             let replica = &replicas[making.slot as usize];
@@ -224,7 +226,8 @@ impl Maintenance {
             if matches!(making.what, Content::Snapshot { .. }) {
                 replica.machine.abandon_snapshot();
             }
-            // An offer has no partial file, and its name may be that of a file which the new group is fetching.
+            // An offer of state to a new group has no partial file, and may share its name with a file that the new
+            // group fetches.
             if !matches!(making.what, Content::Inheritance(..)) {
                 archive.abandon(now.0, making.name);
             }
@@ -232,8 +235,8 @@ impl Maintenance {
         self.take_back(slot, None, replica, archive, now);
     }
 
-    /// Remembers a durable snapshot until the hard state that names it is durable too. Only then
-    /// does it replace the previous snapshot.
+    /// Remembers a durable snapshot until the hard state that names it is durable too. Only then does the snapshot
+    /// replace the previous snapshot.
     pub(crate) fn record(&mut self, slot: u32, manifest: Manifest) {
         self.recording.push((slot, manifest));
     }
@@ -264,7 +267,8 @@ impl Maintenance {
     /// reported it as complete. That report is ignored if the file's last piece is still to
     /// come, because it then concerns an earlier, discarded attempt.
     pub(crate) fn take_made(&mut self, name: Name, is_whole: bool) -> Option<InProgress> {
-        // An offer to a new group has the name of that group's first manifest, which a snapshot fetch may be writing too.
+        // An offer of state to a new group uses the name of that group's first manifest. A snapshot fetch may be
+        // writing a file of the same name.
         let is_unsent_offer = |making: &InProgress| {
             matches!(making.what, Content::Inheritance(..)) && !making.is_whole
         };

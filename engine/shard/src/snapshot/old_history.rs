@@ -1,6 +1,7 @@
-//! Carries out the commands with which state machines manage their old history ([`machine::old_history`]),
-//! which is the past rows that are not kept in memory. The commands go to the local file archive, the
-//! object store client and the peers.
+//! Carries out the commands with which state machines manage their old history ([`machine::old_history`]), meaning the
+//! past rows that are not kept in memory.
+//!
+//! The commands go to the local file archive, the object store client and the peers.
 //!
 //! - Every command gets one answer, unless its state machine was restored meanwhile.
 //! - The files are named like the chapter files of a snapshot. Each new file is *retired* at once,
@@ -32,11 +33,11 @@ use crate::turn::prefetch;
 /// The bit that marks the token of an archive read as belonging to old history.
 pub(crate) const READ_BIT: u64 = 1 << 57;
 
-/// The bit that marks the token of a store's read as belonging to a snapshot fetch. No request to a
-/// peer has it in its id.
+/// The flag bit in the token of an object store read which shows that a snapshot fetch issued the read. The ids of
+/// requests to peers never have this bit.
 const FETCH_BIT: u64 = 1 << 63;
 
-/// The bytes of old history that a node reads back from the store in each period of the store
+/// The bytes of old history that a node reads back from the object store for verification, per period of the store
 /// maintenance.
 const STORE_SCRUB_BYTES: u64 = 32 << 20;
 
@@ -59,11 +60,11 @@ pub(crate) struct OldHistories {
     pub(crate) due: BTreeSet<u32>,
     /// The groups whose indexing of old history lags, so that the archive's writes are urgent.
     pub(crate) late: BTreeSet<u32>,
-    /// True if a replica may lack old history that the store does not have.
+    /// True if a replica may be missing old history that the object store does not have either.
     pub(crate) is_lacking: bool,
     pub(crate) disk_bytes_max: Option<u64>,
-    /// The highest number of groups that any core of the node knows. A core hears only of the splits that add a
-    /// group to it, and would otherwise take too large a share of the disk.
+    /// The highest number of groups that any core of the node knows. Each core learns only of the splits that add a
+    /// group to that core, so its own count would give it too large a share of the disk.
     pub(crate) group_count: Arc<AtomicU64>,
     scrub_bytes_per_second: u64,
     requesters: BTreeMap<u64, Requester>,
@@ -84,8 +85,8 @@ pub(crate) fn lacks_rows(replica: &Replica) -> bool {
         && (replica.machine.old_history()).is_some_and(|old| old.report().lacks_rows)
 }
 
-/// Returns the cluster's number if this replica must record when and in which cluster the timeline (the
-/// cluster's line of descent) began. Only group 0 records this *origin*.
+/// Returns the cluster's number if this replica must record the *origin*: when, and in which cluster, the current fork
+/// of the cluster's history (its *timeline*) began. Only group 0 records the origin.
 fn origin_in(offloading: &Offloading, replica: &Replica) -> Option<u64> {
     (offloading.cluster).filter(|_| replica.group.0 == 0 && replica.level >= LEVEL_MIN)
 }
@@ -162,8 +163,8 @@ impl OldHistories {
             .extend(lost.map(|(_, (token, _))| (token, Err(FileError::Failed))));
     }
 
-    /// Delivers the answers, and submits the new commands. Returns true if a read or a prefetch
-    /// that waits may be able to continue.
+    /// Delivers the answers, and submits the new commands. Returns true if a waiting read or prefetch may be able to
+    /// continue.
     pub(crate) fn advance<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

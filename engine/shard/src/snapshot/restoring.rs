@@ -73,7 +73,7 @@ pub(crate) fn restore(
             break;
         };
         if found.machine.hooks().health.failure().is_some() {
-            // The files may be intact, and the caller ends the start.
+            // The files may be intact. The caller aborts the startup.
             return Ok(found);
         }
         found.pass_over(*name, fault, faults)?;
@@ -172,7 +172,7 @@ pub fn restore_one(
     let snapshot = archive
         .open_reading(name, has_read)
         .map_err(|error| fault(error.into()))?;
-    // This spares the state machine a damaged snapshot, which it might mistake for another version.
+    // Verify first, because the state machine might mistake a damaged snapshot for one of another format version.
     verify(name, &snapshot, manifest.image)?;
     machine.begin_restore();
     let mut loading = Loading::default();
@@ -183,7 +183,7 @@ pub fn restore_one(
 /// The progress of loading a snapshot and its chapters into a state machine whose restore has begun.
 #[derive(Default)]
 pub(crate) struct Loading {
-    /// The number of bytes of the snapshot that the state machine has, and their hash.
+    /// The number of snapshot bytes that were passed to the state machine so far. The next field is their running hash.
     offset: usize,
     hasher: Xxh3,
     /// The number of chapters that were attached.
@@ -282,8 +282,8 @@ fn end_restore(machine: &mut dyn StateMachine, manifest: &Manifest) -> Result<()
     }
 }
 
-/// Deletes a snapshot or manifest that is older than the loaded one, hides a file of old history
-/// from the archive's listing, and lists any other unused file in `strays`.
+/// Handles one unused file. A snapshot or manifest that is older than the loaded one is deleted. A file of old history
+/// is hidden from the archive's listing. Any other file is added to `strays`.
 fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Result<(), Fault> {
     let loaded = files
         .manifest

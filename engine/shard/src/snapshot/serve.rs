@@ -4,8 +4,8 @@
 //! - Requests wait in one bounded queue, and are answered with "busy" when it is full.
 //! - Files are read on a thread of the archive (the core's store of immutable files). A piece is sent
 //!   only when no envelope of Raft messages waits for that peer.
-//! - A snapshot that a peer is fetching is *pinned*. Its files stay for a while after the last
-//!   request, and so does the log after it while there is space. The number of pins is limited.
+//! - A snapshot that a peer is fetching is *pinned*. Its files stay for a while after the last request, and so do the
+//!   log entries after the snapshot, as long as there is space. The number of pins is limited.
 
 use std::collections::VecDeque;
 
@@ -172,8 +172,8 @@ impl Serves {
             return;
         };
         if request.total == 0 {
-            // The length of a file of old history is not known in advance, so return the bytes that
-            // were not read to the rate limiter.
+            // The length of a file of old history is not known in advance, so refund the rate limiter for the bytes
+            // that were not read.
             let requested = (request.head.bytes as usize).min(limits::FETCH_PIECE_BYTES);
             let read = result.as_ref().map_or(0, Bytes::len);
             self.bucket.give_back(requested.saturating_sub(read) as u64);
@@ -225,7 +225,7 @@ enum FileLookup {
     Manifest(u64, Vec<u8>),
     /// A snapshot or a chapter on the disk, with its length and hash.
     File(Name, FileId),
-    /// A file of the old history, of which the disk may have a copy of unknown length.
+    /// A file of old history. The disk may have a copy of it, whose length is unknown.
     Old(Name),
     Nothing,
 }

@@ -41,8 +41,8 @@ impl Snapshots {
             }
             Err(ReadError::Busy) => return false,
             Err(_) => {
-                // A peer that repairs a gap in its log gets no entries from sealed segments, so that a
-                // replica that lost its snapshot does not replay the entire archived log.
+                // A peer that repairs a gap in its log gets no entries from sealed segments. Otherwise a replica that
+                // has lost its snapshot would replay the entire archived log.
                 let slot = slot.filter(|_| request.term.is_none());
                 let sealed = slot.map(|slot| &context.groups[slot].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {

@@ -30,7 +30,7 @@ pub(crate) struct Shortages {
 }
 
 impl Shortages {
-    /// Records the error of a file if its cause is a lack of resources, and returns whether it is.
+    /// Records the error of a file if its cause is a lack of resources, and returns whether that was the cause.
     pub(crate) fn note(
         &mut self,
         name: Name,

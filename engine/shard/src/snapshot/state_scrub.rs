@@ -1,11 +1,11 @@
-//! The scrub of the states in memory, which finds damage in rows that no entry touches.
+//! Scrubs the state machines' states in memory, to find damage in rows that no log entry touches.
 
 use machine::ids::Time;
 
 use crate::group::replica::Replica;
 use crate::turn::reply::Replies;
 
-/// The bytes that a core verifies at one heartbeat, which are 2,048 accounts.
+/// The bytes that a core verifies at one heartbeat. That is the size of 2,048 accounts.
 const HEARTBEAT_BYTES: usize = 256 << 10;
 /// The fixed cost that is charged for each replica, in bytes, in addition to the state that is
 /// verified.

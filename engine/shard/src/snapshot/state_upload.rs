@@ -7,8 +7,8 @@
 //!
 //! - A snapshot is uploaded only after the log up to its index. So a leader that has checked the
 //!   stored log against its own has also checked the stored snapshots.
-//! - A snapshot is uploaded only after a majority's digests have confirmed it. The state of a replica
-//!   that is about to be outvoted thus never becomes the base of a restore.
+//! - A snapshot is uploaded only after a majority of the voters has confirmed its digest. A restore is thus never based
+//!   on a state that differs from the majority's.
 //! - A snapshot leaves out the files of old transfers (old history), and is uploaded only after the
 //!   store has those files.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.

@@ -23,8 +23,8 @@ use crate::mutants::{Mutant, is_planted};
 use crate::turn::prepare::Preparation;
 use crate::turn::reply::{HeldReply, Position, Replies, Status};
 
-/// The minimum bytes that an entry counts for when the backlog is estimated, which accounts for the
-/// fixed cost of applying it.
+/// The minimum size in bytes that an entry counts as when the backlog is estimated. It represents the fixed cost of
+/// applying an entry.
 const ENTRY_BYTES_MIN: usize = 1024;
 /// The bytes of small entries that a turn may apply beyond its budget, so that small requests do
 /// not wait for the full batches of other groups.
@@ -143,7 +143,7 @@ pub(crate) fn apply_entries(
         && replica.window.get(replica.applied.next()).is_some()
 }
 
-/// Applies a command whose client has sent `plain`. Returns true if it was refused because a split has
+/// Applies a command. `plain` is its unpacked payload. Returns true if the command was refused because a split has
 /// moved its data to another group.
 #[inline]
 fn execute(
@@ -167,8 +167,7 @@ pub(crate) fn lags(replica: &Replica) -> bool {
     backlog_exceeds(replica, limits::UNAPPLIED_BYTES_MAX)
 }
 
-/// Returns whether the committed entries that the replica is ready to apply count for more than
-/// `bytes_max`.
+/// Returns whether the committed entries that the replica is ready to apply add up to more than `bytes_max`.
 pub(crate) fn backlog_exceeds(replica: &Replica, bytes_max: usize) -> bool {
     let indexes = replica.applied.0 + 1..=replica.commit.0;
     let mut entries = indexes.map_while(|index| replica.window.get(Index(index)));

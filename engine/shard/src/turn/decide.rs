@@ -1,5 +1,5 @@
-//! The decide stage, which passes requests to Raft and routes its effects to the write queue, the
-//! peers, the state machine and the timers.
+//! The decide stage, which passes requests to Raft and routes Raft's effects to the write queue, the peers, the state
+//! machine and the timers.
 //!
 //! - The effects are drained after every call that changes Raft's state, so the entries of an
 //!   effect are exactly those of the preceding call.
@@ -236,9 +236,10 @@ pub(crate) fn carry(replica: &mut Replica, slot: u32, turn: &mut Turn, now: Time
     turn.timers.set(slot, turn.effects.wake);
 }
 
-/// Reports a change of the replica's `Damage` state, and queues a hard state that records the change. A
-/// loss is thus recorded before new entries replace the lost ones, and the record is cleared only after
-/// those entries are written.
+/// Reports a change of the replica's `Damage` state, and queues a hard state that records it.
+///
+/// A loss is thus recorded before new entries replace the lost ones, and the record is cleared only after those entries
+/// are written.
 fn record_damage(
     replica: &mut Replica,
     slot: u32,
@@ -263,8 +264,8 @@ fn record_damage(
     }
 }
 
-/// Moves the entries that Raft has appended from `stash` into the in-memory window of the log, after
-/// removing any entries that they supersede. It shows each to `taken`.
+/// Moves the entries that Raft has appended from `stash` into the in-memory window of the log, after removing any
+/// entries that they supersede. Calls `taken` with each entry.
 fn take_entries(
     replica: &mut Replica,
     stash: &mut VecDeque<Entry>,
@@ -335,8 +336,8 @@ fn report_leader(replica: &mut Replica, change: &RoleChange, notices: &mut Notic
     }
 }
 
-/// Refuses the unanswered writes of a replica that no longer leads in their term. Those that were
-/// already proposed get "unavailable", because their outcome is unknown.
+/// Refuses the unanswered writes of a replica that has lost the leadership under which it accepted them. Those that
+/// were already proposed get "unavailable", because their outcome is unknown.
 fn change_role(replica: &mut Replica, change: RoleChange, replies: &mut Replies) {
     if change.role == Role::Leader && change.term == replica.asked_term {
         return;

@@ -23,8 +23,7 @@ use crate::mutants::{Mutant, is_planted};
 const ROUNDS_MAX: usize = 64;
 /// The maximum number of reads that share one round.
 const READS_MAX: usize = 1024;
-/// The time after the last read with bounded staleness for which rounds are still started in
-/// advance, in nanoseconds.
+/// Rounds are started in advance until this many nanoseconds after the last read with bounded staleness.
 const AHEAD_NS: u64 = 10_000_000_000;
 /// The minimum interval between two rounds that are started in advance, in nanoseconds.
 const PAUSE_NS: u64 = 10_000_000;
@@ -89,8 +88,7 @@ impl FreshReads {
         (is_ahead || !self.waiting.is_empty()) && self.rounds.len() < ROUNDS_MAX
     }
 
-    /// Begins a round for the waiting reads, in which `open` voters were sent a request with this
-    /// id.
+    /// Begins a round for the waiting reads. `open` is the number of voters that were sent a request with this id.
     pub(crate) fn begin(&mut self, id: u64, open: usize, now: Time) {
         self.last_began = now;
         self.rounds.push_back(Round {

@@ -1,5 +1,5 @@
-//! Relays entries so that they cross a high-latency link only once per site, where one node
-//! forwards them to the others.
+//! Relays entries, so that they cross a high-latency link only once per site. One node of the site receives them and
+//! forwards them to the site's other nodes.
 //!
 //! - Only the stream of new entries is relayed. Probes and replies travel directly, so a leader
 //!   counts each node's own acknowledgement. An append that a relay loses is sent again like any
@@ -18,8 +18,8 @@ use crate::peers::relay::Label;
 use crate::shard::shared_state::SharedState;
 use crate::turn::replicate::{pack_message, push_packet};
 
-/// Removes the appends that go through relays from `outbound`, and sends identical ones to
-/// their relay as a single packet.
+/// Removes from `outbound` the appends that go through relays. Identical appends for the same relay are sent to it as a
+/// single packet.
 pub(crate) fn pack_relayed(
     shared: &mut SharedState,
     outbound: &mut Vec<(NodeId, u32, Message)>,
@@ -81,8 +81,8 @@ fn relay_for(
     is_relayed.then_some((*relay, first))
 }
 
-/// Forwards a relayed packet, whose entries are in `turn.stash`, to its receivers if it came
-/// directly from the leader.
+/// Forwards a relayed packet to its receivers if it came directly from the leader. The packet's entries are in
+/// `turn.stash`.
 pub(crate) fn forward(
     shared: &mut SharedState,
     from: NodeId,

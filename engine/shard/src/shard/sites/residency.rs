@@ -1,6 +1,6 @@
 //! Keeps a group's data away from the nodes that its data residency rules forbid.
 //!
-//! - No entry, snapshot or file is sent or relayed to such a node, however it came to be there.
+//! - No entry, snapshot or file is sent or relayed to such a node, even if the node is already a member of the group.
 //! - Receiving is never refused, so that a node with outdated rules can learn the new ones.
 //! - A node that finds itself at a forbidden site hands its groups over, and takes no writes for
 //!   them.
@@ -36,7 +36,7 @@ const ADD_SITES: &str = "bring back the nodes of another site, or add one there 
     each node's `location` names its site";
 
 impl Sites {
-    /// Forgets what a peer has reported on an earlier connection, because it may have moved since.
+    /// Forgets what a peer has reported on an earlier connection, because the peer may have moved since.
     pub(crate) fn locate_peer(
         &mut self,
         cluster: &mut Cluster,
@@ -117,8 +117,7 @@ impl Sites {
         }
     }
 
-    /// Sends this node's site to new peers, and acts on changes of the residency. Call it at every
-    /// heartbeat.
+    /// Sends this node's site to new peers, and acts on changes of the residency rules. Call it at every heartbeat.
     pub(crate) fn tend(
         &mut self,
         shared: &mut SharedState,
@@ -172,8 +171,8 @@ impl Sites {
         }
     }
 
-    /// Returns a problem report for each node or object store that the residency rules forbid, and one
-    /// if replies wait for their entries to be copied to more sites.
+    /// Returns a problem report for each node or object store that the residency rules forbid. Adds another report if
+    /// replies are waiting for their entries to be copied to more sites.
     pub(crate) fn residency_troubles(
         &self,
         setup: &Setup,
@@ -270,9 +269,11 @@ fn permitted_successor(shared: &SharedState, replica: &Replica) -> Option<NodeId
     voters.find(|node| *node != own && shared.cluster.permits_peer(&replica.machine, *node))
 }
 
-/// Returns whether this leader must refuse a group's requests, because the residency rules forbid
-/// this node and it is about to hand the group over. If all live voters are known to be forbidden
-/// too, it keeps serving, because the rules could otherwise never be changed.
+/// Returns whether this leader must refuse a group's requests, because the residency rules forbid this node and it is
+/// about to hand the group over.
+///
+/// If all live voters are known to be forbidden too, the leader keeps serving, because the rules could otherwise never
+/// be changed.
 pub(crate) fn is_handing_over(shared: &SharedState, slot: usize) -> bool {
     let (replica, cluster) = (&shared.groups.replicas[slot], &shared.cluster);
     let may_be_permitted = |node| {
@@ -286,8 +287,8 @@ pub(crate) fn is_handing_over(shared: &SharedState, slot: usize) -> bool {
         && voters.any(|peer| may_be_permitted(peer.node))
 }
 
-/// Returns whether this node reaches fewer sites than the number at which a rule demands copies. As
-/// a leader, it could not answer the payments that the rule matches.
+/// Returns whether this node can reach fewer sites than a residency rule requires copies at. As a leader, the node
+/// could then not answer the payments to which the rule applies.
 pub(crate) fn lacks_sites(shared: &SharedState) -> bool {
     let (own, known) = (shared.setup.node, &shared.cluster.placements);
     if known.own.site.is_empty() {

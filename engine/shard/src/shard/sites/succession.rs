@@ -1,4 +1,4 @@
-//! Ranks the followers of a group as its leader's successors, which decides who campaigns first.
+//! Ranks a group's followers as successors to its leader. The rank decides which follower campaigns first.
 //!
 //! Each follower computes the order from facts that all of them share, so no message is needed. If their
 //! views differ, two may campaign together, which costs time but never safety.
@@ -33,9 +33,8 @@ pub(crate) fn lose_leader(
 /// Sets this node's rank in a group that another node leads. Call it before the group's election timer
 /// is set.
 ///
-/// The followers are reordered within the ranks that they hold in the group's order of preference.
-/// Those that are fit to lead come first. Among these, nodes outside the leader's site come first,
-/// because that entire site may be failing.
+/// The followers' ranks from the group's order of preference are redistributed among them. Those that are fit to lead
+/// come first. Among these, nodes outside the leader's site come first, because that entire site may be failing.
 pub(crate) fn rank_as_successor(shared: &mut SharedState, slot: usize) {
     let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
     let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {
@@ -62,8 +61,8 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState, slot: usize) {
         preferred.filter(|(_, node)| *node != leader).unzip();
     followers.sort_by_key(|node| (!is_fit(*node), is_beside_leader(*node)));
     if let Some(position) = followers.iter().position(|node| *node == own) {
-        // Skip rank 0 while the leader has a grace period for its stalling link. A node of that
-        // rank would campaign while the others still wait for the leader.
+        // Skip rank 0 while the leader has a grace period because its link often stalls. A node of rank 0 would
+        // campaign while the others still wait for the leader.
         let has_grace = (peers.of_group(replica.group, leader))
             .is_some_and(|peer| peer.grace.as_leader > 0 && peer.connection.is_some());
         let rank = if has_grace {

@@ -19,13 +19,13 @@ use crate::snapshot::Snapshots;
 
 /// The number of replicas that one heartbeat checks for stalls.
 const STALL_CHECKS_MAX: usize = 256;
-/// The minimum time without progress after which a stall is reported, in nanoseconds. Three
-/// election timeouts are used if they take longer.
+/// The minimum time without progress after which a stall is reported, in nanoseconds. If three election timeouts are
+/// longer, they apply instead.
 const STALL_NS_MIN: u64 = 3_000_000_000;
 /// The nanoseconds for which pending uploads to the object store may block writes before the core
 /// reports its log as full to its peers.
 const HELD_UP_NS: u64 = 1_000_000_000;
-/// The nanoseconds for which the object store may fail before other nodes should try it.
+/// Once the object store has been failing for this many nanoseconds, other nodes should lead and try to use it.
 const STORE_FAILS_NS: u64 = 30_000_000_000;
 
 /// Checks the log's space, the disk and the object store, and reports the changes since the last
@@ -72,15 +72,17 @@ pub(crate) fn check_storage(
     }
 }
 
-/// Returns whether the core can take no writes in some group. It then hands over its leaderships, and
-/// reports its log as full. Its peers thus give it none, and do not mistake its groups for idle.
+/// Returns whether some group of this core cannot take writes. The core then hands over its leaderships, and reports
+/// its log as full.
+///
+/// Its peers therefore transfer no leadership to it, and do not mistake its groups for idle.
 pub(crate) fn cannot_write(shared: &SharedState, now: Time) -> bool {
     let condition = &shared.metrics.condition;
     condition.is_blocked
         || condition.room == SpaceLeft::HeldUp && now.since(condition.room_since) >= HELD_UP_NS
 }
 
-/// Returns whether the core fails at a part of a leader's work, although it may still take writes.
+/// Returns whether the core cannot do some part of a leader's work, although it may still take writes.
 pub(crate) fn is_impaired(shared: &SharedState, background: &Background, now: Time) -> bool {
     let store_fails_since = shared.metrics.condition.store.failing_since();
     shared.cluster.time.away().is_some()
@@ -122,7 +124,7 @@ pub(crate) fn check_stalls(shared: &mut SharedState, now: Time) {
     }
 }
 
-/// Returns since when a replica has made no progress, if an election cannot explain that.
+/// Returns the time since which a replica has made no progress, if the stall is too long for an election to explain it.
 pub(crate) fn stalled_since(setup: &Setup, replica: &Replica, now: Time) -> Option<Time> {
     let limit = STALL_NS_MIN.max(3 * setup.election_timeout);
     (replica.stall.since(replica.applied, limit, now))

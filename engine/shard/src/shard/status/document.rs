@@ -1,7 +1,7 @@
 //! The status document of a core, as the shard writes it and as `quorate status` reads it.
 //!
-//! The documents of older versions must stay readable. So a field that they lack is optional or has
-//! a default, and a field that the reader does not need is not parsed.
+//! The documents of older versions must stay readable. So every field that older versions lack is optional or has a
+//! default, and fields that the reader does not need are not parsed.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ pub struct StatusDocument<Trouble, Store> {
     /// The number of current problems, including those that are not listed.
     #[serde(default)]
     pub troubles_total: u64,
-    /// The first findings of damage in the log.
+    /// The first reports of damage in the log.
     #[serde(skip_deserializing)]
     pub log_damage: Vec<DamageStatus>,
     /// The snapshots, chapters, manifests and sealed segments that were found damaged.
@@ -114,7 +114,7 @@ pub struct Counters {
     pub(super) log_records: u64,
     pub(super) log_record_bytes: u64,
     pub(super) log_busy: u64,
-    /// The number of findings of damage in the log, at startup and since.
+    /// The number of times that damage was found in the log, at startup and since.
     pub(super) log_damaged: u64,
     pub(super) log_segments_free: u64,
     pub(super) log_segments_used: u64,
@@ -243,10 +243,10 @@ pub struct ReplicaStatus {
     pub level: u8,
     /// The ids of the group's voters.
     pub voters: Option<Vec<u32>>,
-    /// The number of voters that are needed both to elect a leader and to commit. Older versions omit
-    /// it and `voters`, which means a majority of all nodes.
+    /// The number of voters that must be available both to elect a leader and to commit. Older versions omit this field
+    /// and `voters`; a majority of all nodes is then needed.
     pub needs: Option<u32>,
-    /// The number of nodes that are meant to have the group, unless all of them are.
+    /// The number of nodes that should store the group, if that is fewer than all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
 }
@@ -260,7 +260,7 @@ impl ReplicaStatus {
     }
 }
 
-/// One finding of damage in the log, as the status shows it.
+/// One report of damage in the log, as the status shows it.
 #[derive(Debug, Serialize)]
 pub struct DamageStatus {
     kind: String,

@@ -34,7 +34,7 @@ const CONFIRM_HISTORY: &str = "keep every earlier store until this has ended. If
 const REPAIR_STORE: &str = "keep all nodes and their disks, and read the store's last error: the nodes upload the \
     files again as soon as the store takes them";
 
-/// Returns the troubles of a group whose old history is not where it should be.
+/// Returns the troubles of a group whose old history is missing from a place that should have it.
 fn history_troubles(replica: &Replica) -> Vec<Trouble> {
     let Some(report) = replica.machine.old_history().map(|old| old.report()) else {
         return Vec::new();
@@ -68,8 +68,8 @@ fn history_troubles(replica: &Replica) -> Vec<Trouble> {
 }
 
 impl ShardView<'_> {
-    /// Adds the troubles with files to `found`. If the log is reported as full although the node
-    /// lacks descriptors, memory or permissions, that report is rewritten to name the true cause.
+    /// Adds the file-related troubles to `found`. If the log is reported as full when in fact the node lacks
+    /// descriptors, memory or permissions, that report is rewritten to name the true cause.
     pub(super) fn add_file_troubles(
         &self,
         found: &mut Vec<Trouble>,
@@ -120,8 +120,8 @@ impl ShardView<'_> {
         }));
     }
 
-    /// Returns the damaged files that these replicas still need, each with the time of its discovery
-    /// unless that was the start.
+    /// Returns the damaged files that these replicas still need. Each comes with the time of its discovery, unless it
+    /// was discovered at startup.
     fn damaged_files(&self, replicas: &[Replica]) -> impl Iterator<Item = (Name, Option<Time>)> {
         let chapters = self.snapshots.chapter_scrub.damaged.iter();
         let faults = self.metrics.faults.iter();

@@ -99,8 +99,8 @@ pub(crate) fn status(shard: &ShardView<'_>, from: u64, now: Time, wall: u64) -> 
             .cluster
             .peers
             .nodes()
-            // Omit the unconnected peers of a core without groups, which needs no peers and does
-            // not learn of membership changes.
+            // Omit unconnected peers if the core has no groups. Such a core needs no peers, and does not learn of
+            // membership changes.
             .filter(|peer| peer.connection.is_some() || !shard.groups.replicas.is_empty())
             .map(|peer| PeerStatus {
                 node: peer.node.0,
@@ -207,8 +207,7 @@ struct Layout<'a> {
     /// The address of each node's core 0, in the order of `nodes`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
-    /// The host and port of each node as they were configured, which clients resolve again when a
-    /// node has moved.
+    /// The host and port of each node as they were configured. Clients resolve them again when a node has moved.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     places: Vec<&'a str>,
     core: u16,

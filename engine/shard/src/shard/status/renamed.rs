@@ -1,5 +1,5 @@
-//! The current names of renamed counters, which the status shows next to the former names that
-//! existing tools may read.
+//! The current names of renamed counters. The status also shows each counter under its former name, which existing
+//! tools may read.
 
 use serde::Serialize;
 

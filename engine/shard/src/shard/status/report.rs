@@ -1,4 +1,4 @@
-//! Refreshes a core's report, which the driver does between two turns of the event loop.
+//! Refreshes a core's metrics report. The driver calls this between two turns of the event loop.
 //!
 //! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 

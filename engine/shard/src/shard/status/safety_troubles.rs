@@ -86,8 +86,8 @@ impl ShardView<'_> {
         let first = self.groups.replicas.first().filter(|_| setup.core == 0)?;
         let is_voter = first.raft.membership().is_voter(setup.node);
         let positions = &self.disk_loss.positions;
-        // A node with a replaced disk waits for a new cluster to be founded only if no peer has
-        // data to send it.
+        // A node with a replaced disk waits for a new cluster to be founded only if no peer has any data that it could
+        // send to this node.
         let has_no_source = node_founding.id() == 0
             && positions.is_blank()
             && first.raft.leader().is_none()

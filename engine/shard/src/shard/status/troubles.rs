@@ -218,7 +218,8 @@ fn of_repairs(shard: &ShardView<'_>, since: &impl Fn(Time) -> Option<u64>) -> Ve
     found
 }
 
-/// Returns what a replica that has lost a split waits for, and the advice for the operator.
+/// For a replica that has lost a split's log entry, returns a description of what it waits for, and the advice for the
+/// operator.
 fn lost_split(replica: &Replica) -> Option<(String, &'static str)> {
     if let Some(child) = replica.halted_child() {
         let what = format!("group {child}, which was split off it, has a leader");
@@ -228,7 +229,7 @@ fn lost_split(replica: &Replica) -> Option<(String, &'static str)> {
     (replica.lacks_split()).then(|| (what.to_owned(), REPEAT_SPLIT))
 }
 
-/// Returns the reason why a replica makes no progress, unless that is damage or a missing leader.
+/// Returns the reason why a replica makes no progress, unless the reason is damage or a missing leader.
 fn of_progress(
     shard: &ShardView<'_>,
     replica: &Replica,
@@ -236,7 +237,7 @@ fn of_progress(
     since: &impl Fn(Time) -> Option<u64>,
 ) -> Option<Trouble> {
     let (group, commit) = (replica.group, replica.raft.commit());
-    // A group that has lost a split refuses writes at once. They never count as stalled, so it needs this report.
+    // A group that has lost a split refuses writes at once, so it never counts as stalled and needs this report.
     let is_settled = now.since(replica.led_since) >= REPEAT_SPLIT_NS;
     if replica.raft.role() == Role::Leader
         && is_settled

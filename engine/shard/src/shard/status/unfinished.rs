@@ -1,10 +1,10 @@
 //! Lists the groups of a core that have unfinished cross-group transactions. The node's resolver uses
 //! the list to finish those whose coordinator has disappeared.
 //!
-//! The request has the operation [`UNFINISHED`] and no body, and may be addressed to any group of
-//! the core. The reply has two u64 values for each listed group, which are its number and its
-//! current time. That time is the one of the group's timestamps, and may differ from this node's
-//! clock. A group that lives on other nodes is listed as its leader has announced it.
+//! The request has the operation [`UNFINISHED`] and no body, and may be addressed to any group of the core. The reply
+//! has two u64 values for each listed group, which are its number and its current time. That is the time that the group
+//! uses for its timestamps, and it may differ from this node's clock. For a group that lives on other nodes, the values
+//! come from its leader's last announcement.
 
 use machine::ids::Time;
 use net::request::RequestHead;

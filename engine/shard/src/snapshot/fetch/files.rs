@@ -342,8 +342,8 @@ impl Snapshots {
     }
 }
 
-/// Fills the window of requests for a file's pieces. `request` sends one, and returns its id. Returns the
-/// time at which the rate limit allows the next request, if it has held one back.
+/// Fills the window of requests for a file's pieces. `request` sends one, and returns its id. Returns the time at which
+/// the rate limit allows the next request, if the limit has delayed a request.
 fn request_pieces<'a, I: Interfaces>(
     context: &mut Context<'a, I>,
     inward: &mut IncomingFile,

@@ -15,8 +15,8 @@ use raft::effects::Role;
 use wal::archive::FileKind;
 
 impl Snapshots {
-    /// Begins to restore the state machine once all files are durable, unless the replica has
-    /// meanwhile applied its log as far as the snapshot.
+    /// Begins to restore the state machine once all files are durable, unless the replica has meanwhile reached the
+    /// snapshot's index by applying its log.
     pub(super) fn begin_restore<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -98,8 +98,8 @@ impl Snapshots {
         FetchStep::Continues(NextRun::Wait(None))
     }
 
-    /// Handles a chapter that could not be attached, or a damaged snapshot. The restore is repeated
-    /// later, after the file was fetched again if it is damaged.
+    /// Handles a chapter that could not be attached, or a damaged snapshot. The restore is repeated later. A damaged
+    /// file is fetched again first.
     fn file_not_loaded<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -120,7 +120,7 @@ impl Snapshots {
             let snapshot = (name, gathering.manifest.image);
             if name.kind == FileKind::Snapshot {
                 gathering.snapshot = None;
-                // The replica's own snapshot counts as present, whatever its file holds.
+                // The replica's own snapshot counts as present even if its file is damaged.
                 gathering.missing.retain(|other| *other != snapshot);
                 gathering.missing.push_back(snapshot);
             }
@@ -160,8 +160,7 @@ impl Snapshots {
         FetchStep::Fails
     }
 
-    /// Advances the group's fetch after a hard state with the index `base` as the log's base has
-    /// become durable.
+    /// Advances the group's fetch once a hard state that names the snapshot at index `base` has become durable.
     pub(crate) fn install_recorded(&mut self, slot: u32, base: Index) {
         for fetch in self.fetches.list.iter_mut().filter(|one| one.slot == slot) {
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());

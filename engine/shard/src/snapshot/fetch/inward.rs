@@ -49,7 +49,7 @@ impl IncomingFile {
         }
     }
 
-    /// Returns whether the window has room for another request, and the archive keeps up.
+    /// Returns whether the window has room for another request and the archive is keeping up with the received pieces.
     pub(crate) fn wants_pieces(&self) -> bool {
         self.requested.len() + self.held.len() < limits::FETCH_WINDOW
             && self.requested_upto < self.file.length
@@ -67,8 +67,8 @@ impl IncomingFile {
         self.here < self.file.length || self.hasher.digest128() == self.file.hash
     }
 
-    /// Passes the queued pieces to the archive until that is busy. Call it only after `take` has
-    /// returned true, so that a file with a wrong hash is never completed.
+    /// Passes the queued pieces to the archive until the archive is busy. Call it only after `take` has returned true,
+    /// so that a file with a wrong hash is never completed.
     pub(crate) fn write(&mut self, archive: &mut dyn Archive, now: Time) {
         if self.file.length == 0 && !self.has_begun {
             self.held.push_back(Vec::new());

@@ -1,5 +1,5 @@
-//! Reads chapters from the object stores for a replica that has no valid state. It may be the last
-//! replica of its group, and then no peer can supply them.
+//! Reads chapters from the object stores for a replica that has no valid state. That replica may be the last of its
+//! group, in which case no peer can supply the chapters.
 
 use bytes::Bytes;
 use machine::ids::Time;
@@ -11,8 +11,8 @@ use crate::context::{Context, Interfaces};
 use crate::log_archive::offload::Offloading;
 use crate::snapshot::Snapshots;
 
-/// The sources that a replica without a valid state tries in turn, one after each failure. `None`
-/// is the next peer.
+/// The sources that a replica without a valid state tries in turn, one after each failure. `None` stands for the next
+/// peer.
 const SOURCES: [Option<Source>; 4] = [None, None, Some(Source::Store), Some(Source::PreviousStore)];
 
 /// Returns the store from which the attempt with this number reads, or `None` if it asks a peer.

@@ -1,4 +1,4 @@
-//! Offers the state of a group that has been split to the new group; see [`crate::group::splitting`].
+//! After a split, offers the parent group's state to the new group; see [`crate::group::splitting`].
 
 use machine::ids::{Index, Time};
 use machine::old_history::INDEX_FILES;
@@ -12,7 +12,7 @@ use crate::group::splitting::FIRST_ENTRY;
 use crate::snapshot::maintenance::{Content, InProgress, Maintenance};
 
 impl InProgress {
-    /// Prepares to offer the snapshot with the manifest `own` to the new group `heir`. With `None`, the
+    /// Prepares to offer a snapshot to the new group `heir`. `own` is the snapshot's manifest. If `own` is `None`, the
     /// offer has no files.
     pub(super) fn handing_down(
         slot: u32,
@@ -61,9 +61,11 @@ impl Maintenance {
         }
     }
 
-    /// Returns whether the next snapshot is for a new group, and must wait for chapter files that are
-    /// still being written. Their rows would take much more space in the snapshot, and the new group
-    /// would write them again.
+    /// Returns whether the next snapshot is for a new group, and must wait for chapter files that are still being
+    /// written.
+    ///
+    /// Without the wait, the rows of those chapters would go into the snapshot, where they take much more space, and
+    /// the new group would write them again.
     pub(super) fn awaits_chapters(&self, replicas: &[Replica]) -> bool {
         self.snapshots.front().is_some_and(|slot| {
             replicas[*slot as usize].heir().is_some()
@@ -71,8 +73,8 @@ impl Maintenance {
         })
     }
 
-    /// Returns whether the current or the next snapshot is for a split, so that its group applies
-    /// nothing until the snapshot is complete.
+    /// Returns whether the current or the next snapshot is for a split. If so, its group applies nothing until the
+    /// snapshot is complete.
     pub(crate) fn stops_a_group(&self, replicas: &[Replica]) -> bool {
         let slots = self.making.iter().map(|making| &making.slot);
         slots

@@ -44,9 +44,10 @@ impl InProgress {
         )
     }
 
-    /// Returns the piece to offer to the archive next, and whether it is the last. Returns `None` after
-    /// discarding a piece of an interrupted attempt, which is the case while `amid_chapter` has the
-    /// group before this attempt has begun.
+    /// Returns the piece to offer to the archive next, and whether it is the last. If the group is in `amid_chapter`
+    /// before this attempt has begun, an earlier attempt was interrupted.
+    ///
+    /// The call then discards one piece of that earlier attempt and returns `None`.
     pub(super) fn next_piece(
         &mut self,
         replica: &mut Replica,
@@ -130,8 +131,8 @@ fn file_id(length: u64, hasher: &Xxh3) -> FileId {
     }
 }
 
-/// Returns the closure that produces a chapter on the archive's thread. It stores the file's length
-/// and hash in `made`.
+/// Returns the closure that produces a chapter on the archive's thread. The closure stores the file's length and hash
+/// in `made`.
 pub(super) fn maker(mut work: Box<dyn ChapterWork>, made: Arc<OnceLock<FileId>>) -> Maker {
     let (mut hasher, mut length) = (Xxh3::new(), 0);
     Box::new(move |piece| {

@@ -15,11 +15,10 @@ use crate::limits;
 use crate::snapshot::Snapshots;
 use crate::snapshot::maintenance::handing_down;
 
-/// If a state machine rejects a chapter of its own making this many times, its state counts as
-/// damaged.
+/// If a state machine rejects a chapter that it wrote itself this many times, its state counts as damaged.
 const REFUSALS_MAX: u32 = 5;
-/// The minimum time in nanoseconds that a core runs before it restarts because of a rejected
-/// chapter. If the restart does not help, the core's other groups can still serve in between.
+/// The minimum time in nanoseconds that a core runs before it restarts because of a rejected chapter. If the restart
+/// does not help, the core's other groups can still serve clients between restarts.
 const RESTART_AFTER_NS: u64 = 600_000_000_000;
 
 impl Snapshots {
@@ -200,8 +199,8 @@ impl Snapshots {
         context.turn.look_at_log = true;
     }
 
-    /// Deletes the old snapshots that peers no longer fetch, and the unused files that were found
-    /// at startup once their time has expired.
+    /// Deletes the old snapshots that peers no longer fetch. Also deletes the unused files that were found at startup,
+    /// once their grace period has expired.
     pub(crate) fn tidy_up<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         self.maintenance.shortages.expire(now);
         if self.serves.unpin(now) {
@@ -262,8 +261,10 @@ impl Snapshots {
     }
 }
 
-/// Counts the refusal of a chapter, and has the replica's state rebuilt if the refusals persist: from its
-/// peers if they can outvote it, and otherwise from its own snapshot and log.
+/// Counts a state machine's refusal of its own chapter.
+///
+/// If the refusals persist, the replica's state is rebuilt: from its peers if they form a majority without it, and
+/// otherwise from its own snapshot and log.
 fn count_refusal<I: Interfaces>(context: &mut Context<'_, I>, slot: u32, now: Time) {
     let replica = &mut context.groups[slot];
     replica.files.refusals = replica.files.refusals.saturating_add(1);

@@ -1,4 +1,4 @@
-//! Takes a group's chapters back from the archive's thread.
+//! Cancels the chapters of a group that the archive's thread is writing.
 
 use machine::ids::Time;
 use wal::archive::{Archive, Name};
@@ -23,8 +23,11 @@ impl Maintenance {
         }
     }
 
-    /// Removes a group's handed chapters, and returns the names to abandon, newest first. The archive's
-    /// thread keeps working between two of them, and cannot finish a chapter without its predecessor.
+    /// Removes the group's chapters that were handed to the archive's thread, and returns the names to abandon, newest
+    /// first.
+    ///
+    /// The order matters because that thread keeps working while they are abandoned one by one, and cannot finish a
+    /// chapter without its predecessor.
     fn remove_handed(&mut self, slot: u32, failed: Option<&InProgress>) -> Vec<Name> {
         // The thread goes on producing a chapter whose write has failed.
         let unfinished = failed.filter(|failed| !failed.is_produced());
