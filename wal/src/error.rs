@@ -69,8 +69,8 @@ pub enum WalError {
 }
 
 impl WalError {
-    /// The error for a log with intact records whose data key was not given. The log is left
-    /// unchanged.
+    /// The error for a log that has intact records encrypted with a data key that the caller did not supply. The log is
+    /// left unchanged.
     pub const KEY_MISSING: Self =
         Self::Device(DeviceError::from_errno(Action::Read, None, libc::ENOKEY));
 }

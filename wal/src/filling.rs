@@ -26,7 +26,7 @@ pub(crate) struct BlockLocation {
     pub(crate) seeds: Seeds,
 }
 
-/// The state of the log that a block's header records at the time of the write.
+/// The state of the log that is written into a block's header when the block's write starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogState {
     pub(crate) birth: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Filling {
     /// The segment header, if this is the first block of its segment.
     prefix: Option<SegmentHeader>,
     pub(crate) location: BlockLocation,
-    /// The offset of the block in the buffer, which is the size of the segment header or zero.
+    /// The offset of the block in the buffer. It is zero unless a segment header precedes the block.
     base: usize,
     cursor: usize,
     limit: usize,
@@ -69,7 +69,7 @@ pub(crate) struct Closed {
     pub(crate) bytes: usize,
     pub(crate) records: u32,
     pub(crate) first_lsn: u64,
-    /// The counts, by kind, of all records up to the end of this block.
+    /// The counts, by kind, of all records in the log up to the end of this block.
     pub(crate) upto: Tally,
     prefix: Option<SegmentHeader>,
     header: BlockHeader,
@@ -132,9 +132,9 @@ impl Filling {
 
     /// Copies a record into the block and returns its position.
     ///
-    /// It is inlined to avoid a store-forwarding stall. A `Position` that is returned through
-    /// memory is stored in three parts and loaded in two, and that load waits until the copied
-    /// payload has left the processor's store buffer.
+    /// It is inlined to avoid a store-forwarding stall. Without inlining, the returned `Position` would be stored to
+    /// memory in three parts and loaded in two. That load would wait until the copied payload has left the processor's
+    /// store buffer.
     #[inline(always)]
     pub(crate) fn push(
         &mut self,

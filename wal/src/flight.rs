@@ -3,7 +3,7 @@
 //!
 //! - Writes complete in any order, but blocks leave only from the front of the queue. Durability is
 //!   therefore reported in order.
-//! - A block that a full disk refused keeps its position and its buffer, and is later written again
+//! - If a full disk refuses a block, the block keeps its position and its buffer, and is later written again
 //!   completely.
 
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ use crate::device::{Device, DeviceError, Operation};
 use crate::limits::FULL_WRITE_RETRY_NS;
 use crate::mutants::{Mutant, is_planted};
 
-/// The state of the log that takes effect when a block and all earlier blocks are durable.
+/// The state that the log reaches once a block and all earlier blocks are durable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DurableState {
     pub(crate) last_lsn: u64,
@@ -80,7 +80,7 @@ impl Flight {
         self.writing
     }
 
-    /// Returns whether a block that a full disk refused waits to be written again.
+    /// Returns whether a block is waiting for a retry because the disk was full.
     pub(crate) const fn is_refused(&self) -> bool {
         self.retry_ns.is_some()
     }
@@ -153,8 +153,7 @@ impl Flight {
         begun
     }
 
-    /// Removes the first block from the queue if it is durable, and returns the state that it
-    /// establishes.
+    /// Removes the first block from the queue if it is durable, and returns the log's new durable state.
     pub(crate) fn next_landed(&mut self) -> Option<DurableState> {
         let block = self
             .blocks

@@ -1,4 +1,5 @@
-//! A log's identity, and the seeds that bind the checksums of blocks and records to their location.
+//! A log's identity, and the seeds (initial CRC values) that make the checksums of blocks and records depend on their
+//! location.
 //!
 //! - Different logs, segments and uses of a file have different seeds, except for chance collisions
 //!   of the CRC.

@@ -54,7 +54,7 @@ pub(crate) struct Meta {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: u64,
-    /// True if the group has had an entry since it was created or restarted. Otherwise `first` has
+    /// True if the group has had an entry since it was created or last dropped all its entries. Otherwise `first` has
     /// no meaning.
     begun: bool,
     /// The log index of the first entry in `positions`.
@@ -88,8 +88,8 @@ impl Group {
         }
     }
 
-    /// Records the position of an entry. Calls `killed` for each entry that it supersedes, which is
-    /// every entry if it restarts the group.
+    /// Records the position of an entry. Calls `killed` for each older entry that the new entry supersedes. If the new
+    /// entry restarts the group, it supersedes all older entries.
     ///
     /// It is inlined for the same reason as [`crate::filling::Filling::push`].
     #[inline(always)]
@@ -110,7 +110,7 @@ impl Group {
         self.positions.push_back(position);
     }
 
-    /// Records the entries from the group's end up to, but excluding, `index` as lost.
+    /// Marks the entries from the group's current end up to `index`, exclusive, as lost.
     pub(crate) fn put_gap(&mut self, index: u64) {
         while self.end() < index {
             self.positions.push_back(Position::LOST);
@@ -142,7 +142,7 @@ pub(crate) struct Index {
 pub(crate) enum Fit {
     /// The entry follows the last entry, or supersedes a suffix of the entries.
     Follows,
-    /// The group has no entries yet, or the entry precedes all of them, so it restarts the group.
+    /// The group has no entries yet, or the entry precedes all of them, so the group's log restarts at this entry.
     Restarts,
     /// The entry leaves a gap, which starts at this index.
     Skips(u64),
@@ -210,9 +210,8 @@ impl Index {
         meta.payload.extend_from_slice(record.payload);
     }
 
-    /// Moves the head and payload of a group's metadata out of the index, so that they can be
-    /// appended again. A successful append stores them again. After a failed append, call
-    /// [`Index::return_meta`].
+    /// Moves the bytes of a group's metadata record out of the index, so that the record can be appended again. A
+    /// successful append puts the bytes back. After a failed append, call [`Index::return_meta`].
     pub(crate) fn lend_meta(&mut self, number: u32) -> Option<(Vec<u8>, Vec<u8>)> {
         let meta = self.groups[number as usize].meta.as_mut()?;
         Some((

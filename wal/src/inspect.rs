@@ -175,8 +175,8 @@ pub fn files(path: &Path) -> Result<Vec<FileInfo>, InspectError> {
     Ok(infos)
 }
 
-/// Calls `visit` for every record that opening the log would return, and returns the report that
-/// opening would give. The log's identity is taken from the first readable header.
+/// Runs recovery read-only. Calls `visit` for every surviving record, and returns the recovery report. The log's
+/// identity is taken from the first readable header.
 ///
 /// # Errors
 /// Fails if the folder cannot be read, is in use, or holds no log that this version can read.

@@ -14,16 +14,18 @@ pub const RECORD_PAYLOAD_MAX: usize = (1 << 20) + (64 << 10);
 /// payload.
 pub const HEAD_BYTES_MAX: usize = 256;
 
-/// Largest payload of a [`crate::Kind::Meta`] record in bytes. The newest of each group is kept in
-/// memory, so that the log can move it out of a segment that is otherwise free.
+/// Largest payload of a [`crate::Kind::Meta`] record in bytes. Each group's newest metadata record is kept in memory,
+/// so that the log can rewrite that record to free an old segment.
 pub const META_BYTES_MAX: usize = 4096;
 
 /// The default size of a block's buffer in bytes. It holds the largest record with all headers.
 pub const BLOCK_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 
-/// The size in bytes at which a block is closed. A single record, or entries that are moved out of an
-/// old segment, may form a larger block. A disk completes several concurrent writes of this size faster
-/// than a few of twice the size, and later writes wait less.
+/// The size in bytes at which a block is closed.
+///
+/// A single large record, or entries that are relocated from an old segment, may form a larger block. The size is
+/// moderate because a disk completes several concurrent writes of this size faster than half as many writes of twice
+/// the size. Later writes also wait less.
 pub(crate) const BLOCK_FILL_BYTES: usize = 512 << 10;
 
 /// The minimum number of segments: one that is being filled, one that is preallocated to follow it, and
@@ -36,12 +38,12 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// The largest segment size in bytes. Offsets within a segment must fit into 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
-/// The maximum size in bytes of a manifest, which lists a group's files. Listing all chapter files of a
-/// full group takes less than half of it.
+/// The maximum size in bytes of a manifest, which lists a group's files. The manifest of a group with the maximum
+/// number of chapter files needs less than half of this size.
 pub const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
-/// The number of write latencies that are kept between two calls of
-/// [`crate::Wal::take_write_latencies`]. Further ones are counted as dropped.
+/// The number of write latencies that are kept between two calls of [`crate::Wal::take_write_latencies`]. Further
+/// latencies are dropped, and the drops are counted.
 pub(crate) const LATENCY_SAMPLES_MAX: usize = 4096;
 
 /// The maximum number of metadata records that one [`crate::Wal::submit`] moves out of the oldest
@@ -95,7 +97,7 @@ pub struct Options {
     /// The maximum number of read requests whose results have not been collected. Further requests
     /// are refused as busy.
     pub reads_queued_max: usize,
-    /// The number of segment files that opening preallocates and fills with zeros.
+    /// The number of segment files that are preallocated and filled with zeros when the log is opened.
     pub preallocate_segments: u32,
     /// The maximum number of segments. When all are in use, appends fail with `StorageFull`.
     pub segments_max: u32,
@@ -128,7 +130,7 @@ impl Options {
         options.block_bytes_max =
             record_block_bytes(HEAD_BYTES_MAX, record_bytes) + SEGMENT_HEADER_BYTES;
         options.segments_max = 16;
-        // Tests try every outcome of the writes in flight, so their number must be small.
+        // Crash tests try every combination of surviving writes, so few writes may be in flight.
         options.blocks = 6;
         options.writes_in_flight_max = 4;
         options

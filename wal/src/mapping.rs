@@ -1,5 +1,5 @@
-//! Memory-mapped files that tolerate disk errors: a page that faults is replaced by memory, and the
-//! process continues.
+//! Memory-mapped files that tolerate disk errors. If a page faults, it is replaced by a page of ordinary memory, and
+//! the process continues.
 //!
 //! - The kernel sends SIGBUS if a mapped page cannot be read (a bad sector or a truncated file) or
 //!   has no space to be written (a full copy-on-write file system). That would end the process, so
@@ -8,9 +8,9 @@
 //!   memory ([`pages_moved`]).
 //! - If the page is unreadable, it is replaced by zeros. Unless the data has its own checksum, callers
 //!   must check for this ([`Watch::has_lost`]) before a result based on mapped data leaves the node.
-//! - The kernel may read a page of a mapped file again at any time, and verifies nothing. Chapters are
-//!   therefore not mapped from the disk, but have verified copies in a [`cache`]. The same handler pages
-//!   in what that cache has evicted.
+//! - The kernel may reread a page of a mapped file at any time, without verifying it. Chapters (finished parts of a
+//!   group's state) are therefore not mapped from the disk, but have verified copies in a [`cache`]. The same SIGBUS
+//!   handler reloads the data that this cache has evicted.
 //! - The process may have other uses for SIGBUS. [`handler`] describes how the signal is shared.
 //!
 //! Only Linux reports the cause and the address reliably. On other systems a failed page ends the
@@ -33,18 +33,18 @@ use memmap2::{Mmap, MmapMut};
 use self::cache::{CachedFile, Origin, Stored};
 use crate::cipher::file::Decryptor;
 
-/// The number of mappings in one row of the registry.
+/// The registry of mappings consists of rows. This is the number of mappings in one row.
 const ROW: usize = 128;
 
 /// The address range of a registered mapping. It is changed only under the lock of `FREE`, but the
 /// signal handler may read it at any time.
 struct MappedRange {
-    /// The start address, or 0 if the entry is free. It is set last and cleared first, so a reader
-    /// that sees the same start twice has read the matching end.
+    /// The start address, or 0 if the entry is free. It is set last and cleared first, so if a reader sees the same
+    /// start before and after it reads `end`, the two values belong together.
     start: AtomicUsize,
     end: AtomicUsize,
     is_written: AtomicBool,
-    /// True if every `Watch` is notified when the mapping loses a page.
+    /// True if the loss of a page in this mapping must be reported to every `Watch`.
     is_watched: AtomicBool,
 }
 
@@ -63,7 +63,7 @@ static PAGE_BYTES: AtomicUsize = AtomicUsize::new(4096);
 static COPIES: AtomicI32 = AtomicI32::new(-1);
 static COPIES_END: AtomicU64 = AtomicU64::new(0);
 static MOVED: AtomicU64 = AtomicU64::new(0);
-/// The number of pages that watched mappings have lost.
+/// The number of pages that were replaced by zeros in mappings that have `is_watched` set.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
 impl Row {
@@ -193,7 +193,7 @@ impl Mapping {
         matches!(&self.0, Content::Cached(file) if file.is_whole())
     }
 
-    /// Evicts the file from the cache, as if that were full.
+    /// Evicts the file from the cache, as if the cache were full.
     #[cfg(feature = "testing")]
     pub fn evict(&self) {
         if let Content::Cached(file) = &self.0 {
@@ -224,7 +224,7 @@ impl Drop for Mapping {
 #[derive(Clone, Debug)]
 pub struct Watch {
     has_lost_chunk: Arc<AtomicBool>,
-    /// The count of lost pages in writable mappings when this watch was created.
+    /// The process-wide count of lost pages in writable mappings at the time when this watch was created.
     before: u64,
 }
 
@@ -238,7 +238,8 @@ impl Default for Watch {
 }
 
 impl Watch {
-    /// Returns whether a chapter of this watch, or any writable mapping, has ever lost a part.
+    /// Returns whether any bytes were ever replaced by zeros, either in a file that reports to this watch or in any
+    /// writable mapping.
     #[must_use]
     pub fn has_lost(&self) -> bool {
         self.has_lost_chunk.load(SeqCst) || LOST.load(SeqCst) != self.before
@@ -277,14 +278,14 @@ pub fn map_encrypted(file: Decryptor) -> io::Result<Mapping> {
     Ok(Mapping(Content::Cached(CachedFile::new(origin, None)?)))
 }
 
-/// Protects a writable mapping against SIGBUS for as long as it exists. Every watch is notified if
-/// it loses a page.
+/// Protects a writable mapping against SIGBUS for as long as the mapping exists. If the mapping loses a page, every
+/// `Watch` is notified.
 pub fn guard(map: &MmapMut) {
     MappedRange::enter(map.as_ptr() as usize, map.len(), true, true);
 }
 
-/// Protects a writable mapping whose readers verify what they read. No watch is notified if it
-/// loses a page.
+/// Protects a writable mapping against SIGBUS, like `guard`, but notifies no `Watch` of a lost page. The mapping's
+/// readers must verify what they read.
 pub(crate) fn guard_checked(map: &MmapMut) {
     MappedRange::enter(map.as_ptr() as usize, map.len(), true, false);
 }
@@ -316,9 +317,10 @@ fn install() {
     handler::unblock();
 }
 
-/// Provides the page at an address that has faulted. Returns false if the address is in none of our
-/// mappings. The signal handler calls it, so it allocates nothing and takes no lock except that of
-/// the [`cache`].
+/// Provides the page at an address that has faulted.
+///
+/// Returns false if the address is in none of our mappings. This function runs in the signal handler, so it allocates
+/// nothing and takes no lock except that of the [`cache`].
 fn provide(address: usize) -> bool {
     let entry = || entries().find(|entry| entry.holds(address));
     cache::page_in(address).is_some() || entry().is_some_and(|entry| put_memory(entry, address))
@@ -371,7 +373,7 @@ mod tests {
 
     use super::*;
 
-    /// A loss is reported to all watches, so tests run one at a time.
+    /// A lost page is reported to every `Watch` in the process, so these tests must run one at a time.
     static ONE_BY_ONE: Mutex<()> = Mutex::new(());
 
     /// A size that is a multiple of every page size.

@@ -5,10 +5,9 @@
 //! ```
 //!
 //! - A log whose end was erased looks like a valid, shorter log. Its watermark reveals the loss.
-//! - Watermarks cost a few stores to memory, and no write waits for them. The kernel writes them to
-//!   the disk a little later. They therefore survive a crash of the process at once, and a power
-//!   failure only after a delay. The boot id in a watermark shows whether the machine has restarted
-//!   since.
+//! - Watermarks cost a few stores to memory, and no write waits for them. The kernel writes them to the disk a little
+//!   later. So a new watermark survives a crash of the process, but a power failure may lose it. Each watermark
+//!   includes the boot id, which shows whether the machine has restarted since the watermark was stored.
 //! - Watermarks only add evidence. If they are missing or old, recovery relies on the log alone.
 
 mod layout;
@@ -36,7 +35,7 @@ pub trait MarkStore: Send {
     /// Stores bytes at an offset within the reserved size.
     fn store(&mut self, offset: usize, bytes: &[u8]);
 
-    /// Makes everything stored since the last call survive this process. Call it before anything is
+    /// Ensures that everything stored since the last call survives a crash of this process. Call it before anything is
     /// acknowledged.
     fn settle(&mut self) {}
 
@@ -51,11 +50,11 @@ pub trait MarkStore: Send {
     /// value, although `now_ns` may start again at a reboot.
     fn birth(&self, now_ns: u64) -> u64;
 
-    /// Returns whether the watermarks are the original file. If they are a copy, the log next to
-    /// them may be outdated.
+    /// Returns whether the watermark file is the original, and not a copy. If it is a copy, the log next to it may be
+    /// outdated.
     fn is_original(&self) -> bool;
 
-    /// Declares a copy of the watermarks to be the original.
+    /// Marks a copied watermark file as the original.
     fn adopt(&mut self);
 }
 
@@ -77,14 +76,14 @@ pub(crate) struct LogWatermark {
     epoch: u128,
 }
 
-/// The state of a group as of its last durable write, which the node must not forget.
+/// The watermark of a group: the state that the group had at its last durable write, and that the node must not forget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupMark {
     /// The id of the group.
     pub group: u64,
     /// The group's current term.
     pub term: u64,
-    /// The node that got the vote in that term, or 0 for no vote.
+    /// The node for which this replica voted in that term, or 0 if it has not voted.
     pub vote: u32,
     /// Term of the last entry.
     pub last_term: u64,
@@ -92,7 +91,7 @@ pub struct GroupMark {
     pub last_index: u64,
     /// Index up to which a snapshot replaces the log.
     pub base: u64,
-    /// The loss that the group had already suffered and not yet repaired.
+    /// The data that the group had lost and not yet repaired when the watermark was stored.
     pub loss: GroupLoss,
 }
 
@@ -134,8 +133,10 @@ pub struct PeerMark {
 /// The degree of certainty that the log still holds all records that were acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// The log holds all acknowledged records, or reports which it lacks. The previous process knew its
-    /// log to be complete, and the watermarks cover every acknowledgement that it made.
+    /// The log has all acknowledged records, or recovery reports exactly what is missing.
+    ///
+    /// This is proven because the previous process knew that its log was complete, and the watermarks cover all of its
+    /// acknowledgements.
     Proven,
     /// The log is probably complete, but the watermarks cannot prove it. For example, they may be
     /// slightly older than the last acknowledgements.
@@ -157,7 +158,7 @@ pub(crate) struct Watermarks {
     incarnation: u32,
     epoch: u128,
     groups: usize,
-    /// The offset at which the groups' watermarks end, once space for them was reserved.
+    /// The offset at which the groups' watermarks end, or `None` until space for them has been reserved.
     groups_end: Option<usize>,
     /// The lowest creation time that a new log may get.
     pub(crate) birth_min: u64,
@@ -234,8 +235,8 @@ impl Watermarks {
         birth.max(self.birth_min)
     }
 
-    /// Returns whether the watermark covers all acknowledgements. That is certain if the machine
-    /// has not restarted since and the watermarks are not a copy.
+    /// Returns whether the watermark covers all acknowledgements. That is certain if the machine has not restarted
+    /// since the watermark was stored, and the file is not a copy.
     pub(crate) fn saw_all(&self, watermark: &LogWatermark) -> bool {
         watermark.epoch == self.epoch && self.epoch != 0 && self.is_original()
     }
@@ -244,8 +245,8 @@ impl Watermarks {
         self.store.as_ref().is_none_or(|store| store.is_original())
     }
 
-    /// Starts to store watermarks for this incarnation. `is_settled` is true if the log is known to
-    /// hold all acknowledged records.
+    /// Starts to store watermarks for this incarnation (this opening of the log). `is_settled` is true if the log is
+    /// known to hold all acknowledged records.
     pub(crate) fn begin(&mut self, birth: u64, incarnation: u32, is_settled: bool) {
         (self.birth, self.incarnation) = (birth, incarnation);
         self.is_settled = is_settled;

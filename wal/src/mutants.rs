@@ -30,7 +30,8 @@ pub enum Mutant {
     CopyTrusted,
     /// A file is recycled at once, before a durable block has declared it unneeded.
     RetiredTooEarly,
-    /// The readers of a chapter see the bytes on the disk, as through a mapping of its file.
+    /// The readers of a chapter file see the bytes on the disk directly, as through a memory mapping, instead of a
+    /// verified copy.
     #[cfg(feature = "testing")]
     ChaptersMapped,
 }

@@ -52,7 +52,8 @@ impl StoppedLog {
         })
     }
 
-    /// Returns a group's watermark, if the watermarks covered every acknowledgement.
+    /// Returns a group's watermark, which is the group's last durable state. Returns `None` unless the watermarks
+    /// covered every acknowledgement.
     #[must_use]
     pub fn marked(&self, index: usize, group: u64) -> Option<GroupMark> {
         (self.watermarks.group(index, group)).filter(|_| self.opening.is_marked)
@@ -100,10 +101,11 @@ impl<D: Device> NewLog<D> {
         }
     }
 
-    /// Stores the watermarks of the log's groups, in the order of their indexes, and the peers'
-    /// reports about their own logs. The reports are stored from index `PEER_MARKS_MAX` on. A
-    /// starting core moves them to lower indexes, and thus cannot overwrite one that it has not
-    /// moved yet.
+    /// Stores the watermarks of the log's groups, in the order of their indexes, and the peers' reports about their own
+    /// logs.
+    ///
+    /// The reports are stored from index `PEER_MARKS_MAX` on. When a core starts, it moves them to lower indexes, and
+    /// this offset ensures that it overwrites no report before it has moved it.
     pub fn mark(&mut self, groups: &[Option<GroupMark>], peers: &[PeerMark]) {
         self.wal.reserve_marks(groups.len());
         for (index, group) in groups.iter().enumerate() {
@@ -120,8 +122,7 @@ impl<D: Device> NewLog<D> {
     /// Fails if the device fails or is full.
     pub fn finish(mut self) -> Result<(), DeviceError> {
         self.flush()?;
-        // Without the end marker, an empty final block, recovery would mistake damage in the last
-        // records for a torn write.
+        // Write an empty final block. Without it, recovery would mistake damage in the last records for a torn write.
         self.wal.write_end_marker();
         self.flush()?;
         self.wal.settle_marks();

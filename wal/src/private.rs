@@ -1,6 +1,6 @@
 //! Creates files and folders to which the other users of the machine have no access, whatever the umask is.
 //!
-//! An embedded server shares the umask with its host, so it cannot rely on it.
+//! An embedded server shares the umask with its host program, so Quorate cannot rely on the umask.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;

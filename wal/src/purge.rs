@@ -1,6 +1,7 @@
-//! The purge, which overwrites every record that the log's files held when the purge began.
+//! The purge, which erases old records from the disk. It overwrites every record that the log's files held when the
+//! purge began.
 //!
-//! A recycled file keeps its old records until appends reach them, which never happens in an idle log. A purge
+//! A recycled file keeps its old records until new appends overwrite them, which never happens in an idle log. A purge
 //! therefore marks all files as *stale*, and ends when it has filled each of them with zeros.
 //!
 //! ```text
@@ -8,9 +9,9 @@
 //! ```
 //!
 //! - Recovery reads a segment unless the header of a later one declares it unneeded. So a free file is overwritten only
-//!   after the log has begun another segment, and its own header stays.
+//!   after the log has begun another segment, and the free file's header is left in place.
 //! - The file that is being overwritten is never taken for a new segment.
-//! - A purge is not recorded, so it does not survive a restart.
+//! - The state of a purge is not persisted, so a restart cancels the purge.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::segment::SEGMENT_HEADER_BYTES;
 /// The token of the purge's writes.
 pub(crate) const PURGE_TOKEN: u64 = u64::MAX - 2;
 
-/// The size limit of one write of zeros. It is small, so that an append hardly waits behind it.
+/// The size limit of one write of zeros. It is small, so that such a write hardly delays an append.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// The pause after the disk has refused a write.
@@ -30,8 +31,8 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// The state of a log's purge.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
-    /// The files that still hold old records, by slot. For a free file, the value is the log's newest segment at the
-    /// time when the file was first seen free.
+    /// The files that still hold old records, by slot. Once a file is free, its value is the number of the segment that
+    /// was the newest when the purge noticed that.
     stale: BTreeMap<u32, Option<u64>>,
     /// The file that is being overwritten, and the offset of its next write.
     current: Option<(u32, u64)>,
@@ -68,8 +69,8 @@ impl Purge {
         self.stale.entry(slot).and_modify(|since| *since = None);
     }
 
-    /// Returns whether some files with old records are free, and none of them may be overwritten before the log has
-    /// begun a segment after `newest`.
+    /// Returns whether the purge must wait for the log to begin a segment after `newest`. That is so if some free files
+    /// have old records, and none of them may be overwritten yet.
     pub(crate) fn awaits_segment(&self, newest: u64) -> bool {
         self.stale.values().flatten().min() == Some(&newest)
     }
@@ -121,7 +122,7 @@ impl Purge {
         segment_bytes: u64,
         now_ns: u64,
     ) -> Result<(), DeviceError> {
-        // After an error the file is given back, because a full disk may need it for a new segment.
+        // After an error, stop holding the file, because on a full disk the log may need it for a new segment.
         (self.is_writing, self.current) = (false, None);
         match (result, operation.offset + operation.bytes as u64) {
             (Ok(()), end) if end < segment_bytes => self.current = Some((operation.slot, end)),

@@ -16,7 +16,7 @@ use crate::index::{Index, Position};
 use crate::record::{self, OwnedRecord};
 use crate::space::Space;
 
-/// The largest gap in bytes between two entries that are still fetched in one read.
+/// Two entries are fetched in one read if the gap between them has at most this many bytes.
 const GAP_BYTES_MAX: u32 = 64 << 10;
 
 /// The bit that is set in the tokens of reads. The tokens of writes are block numbers, which never
@@ -161,8 +161,7 @@ impl ReadQueue {
         }
     }
 
-    /// Completes a request with the entries read so far. The error is returned only if there are
-    /// none.
+    /// Completes a request with the entries read so far. The error is returned only if no entry was read.
     fn answer(&mut self, request: Request, error: Option<ReadError>) {
         let answer = match error {
             Some(error) if request.records.is_empty() => Err(error),

@@ -8,9 +8,9 @@
 //! ```
 //!
 //! - `header_crc` covers both lengths, so a valid header always gives the start of the next record.
-//! - `payload_crc` is the CRC-32 (IEEE) of the payload alone. It is an end-to-end checksum: the
-//!   payload's author computes it, and it travels unchanged from the client to the reader. For an
-//!   encrypted payload, it covers the stored bytes ([`crate::cipher::log`]).
+//! - `payload_crc` is the CRC-32 (IEEE) of the payload alone. It is an end-to-end checksum: whoever creates the payload
+//!   computes it, and it travels unchanged from the client to the reader. For an encrypted payload, it covers the
+//!   stored bytes ([`crate::cipher::log`]).
 
 use bytes::Bytes;
 use crc32fast::Hasher;
@@ -29,7 +29,8 @@ pub const RECORD_HEADER_BYTES: usize = 40;
 /// record's `head`.
 const COVERED_BYTES: usize = 36;
 
-/// The largest head that is checksummed in one call together with the header.
+/// A record's head (its small opaque part) of up to this many bytes is checksummed together with the header in one
+/// call.
 const SMALL_HEAD_BYTES: usize = 64;
 
 /// The size in bytes of the chunks in which a payload is copied.
@@ -82,12 +83,12 @@ pub struct Record<'a> {
     pub term: u64,
     /// The kind of the record: entry or metadata.
     pub kind: Kind,
-    /// A small opaque part of at most [`HEAD_BYTES_MAX`] bytes, under the header's checksum.
+    /// A small opaque part of at most [`HEAD_BYTES_MAX`] bytes, which the header's checksum covers.
     pub head: &'a [u8],
     /// The large opaque part, at most [`RECORD_PAYLOAD_MAX`] bytes.
     pub payload: &'a [u8],
-    /// The CRC-32 (IEEE) of `payload`, computed by its author. It is verified when the record is
-    /// read back, and on append only in debug builds.
+    /// The CRC-32 (IEEE) of `payload`, computed by whoever created the payload. It is verified when the record is read
+    /// back. Debug builds also verify it on append.
     pub payload_crc: u32,
 }
 
@@ -229,8 +230,7 @@ fn header_crc(header: &RecordHeader, head: &[u8], seeds: Seeds, offset: u32) -> 
     hasher.finalize()
 }
 
-/// A record that was parsed from a block. Its header is valid, and `intact` says whether its
-/// payload is.
+/// A record that was parsed from a block. Its header is valid, and `intact` says whether its payload is valid too.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Found<'a> {
     /// The record as it was appended.
@@ -249,7 +249,7 @@ pub(crate) struct Found<'a> {
 }
 
 impl Found<'_> {
-    /// Returns the restart or supersede flag with which the record was written.
+    /// Returns the record's `FLAG_RESTART` or `FLAG_SUPERSEDES` flag, as it was written.
     pub(crate) const fn flags(&self) -> u8 {
         if self.restart {
             FLAG_RESTART

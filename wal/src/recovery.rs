@@ -13,9 +13,9 @@
 //!   appending.
 //! - Truncated blocks never come back. Each opening starts a new *incarnation* of the log, whose first
 //!   block invalidates the blocks of older incarnations from that point on.
-//! - Losses are reported at their position in the log order. They name the group and index if a
-//!   header or the neighbouring entries reveal them. Otherwise they give the number and kinds of
-//!   the records, as far as the surrounding blocks count them.
+//! - Losses are reported at their position in the log order. A report names the group and index if a header or the
+//!   neighbouring entries reveal them. Otherwise it gives the number and kinds of the lost records, as far as the
+//!   counts in the surrounding blocks show them.
 //! - Valid blocks after a torn write were not acknowledged either, because acknowledgements are
 //!   made in order.
 
@@ -43,7 +43,7 @@ use crate::recovery::window::Window;
 use crate::space::Space;
 use crate::wal::Lsn;
 
-/// A record that survived, as the visitor receives it while the log is opened.
+/// A record that has survived. Recovery passes it to the visitor while the log is opened.
 #[derive(Debug, Clone, Copy)]
 pub struct Recovered<'a> {
     /// The record's log sequence number.
@@ -103,7 +103,7 @@ pub trait Visit {
     fn lost(&mut self, lost: Lost);
 }
 
-/// A visitor that ignores losses, for callers that learn of them from the report of the opening.
+/// A visitor that ignores losses. It is for callers that read the losses from the recovery report instead.
 pub(crate) struct ShownOnly<'a>(pub(crate) &'a mut dyn FnMut(&Recovered<'_>));
 
 impl Visit for ShownOnly<'_> {
@@ -153,7 +153,8 @@ pub struct Opening {
     pub incarnation: u32,
     /// The degree of certainty that the log still holds all acknowledged records.
     pub trust: Trust,
-    /// True if the watermarks covered every acknowledgement until the previous process ended.
+    /// True if the watermarks (the separate record of how far the log was durable) cover every acknowledgement that the
+    /// previous process sent.
     pub is_marked: bool,
 }
 
@@ -190,7 +191,7 @@ pub(crate) fn recover<D: Source>(
     let mut window = Window::new(device);
     let survey = survey::survey(&mut window, &slots, options, watermark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, watermarks));
-    // Watermarks of a different log show that its files, with acknowledged records, were replaced.
+    // A different log's watermarks mean that the files were replaced, so acknowledged records are gone.
     let is_exchanged = watermark.is_some_and(|watermark| watermark.birth != life.birth);
     let watermark = watermark.filter(|_| !is_exchanged);
     let mut walk = Walk {
@@ -260,8 +261,8 @@ fn new_life(options: &Options, now_ns: u64, watermarks: &Watermarks) -> Life {
 }
 
 impl<D: Source> Walk<'_, D> {
-    /// Distrusts watermarks that are older than the newest incarnation, because a version that
-    /// keeps no watermarks may have continued the log.
+    /// Distrusts watermarks that predate the log's latest opening. A version that does not update watermarks may have
+    /// appended to the log since they were stored.
     fn distrust_old_watermarks(&mut self) {
         let newest = self.origins.newest();
         self.has_seen_all &= self

@@ -1,12 +1,11 @@
 //! Repairs a block with corrupt records in place, from intact copies of the same records.
 //!
-//! - The copies are not trusted. The block is written only if all its checksums match: those of the
-//!   record headers (which cover location, group and index), of the payloads, and of the records'
-//!   order.
+//! - The copies are not trusted. The block is written only if all its checksums match. These checksums cover each
+//!   record's location, group, index and payload, and the order of the records.
 //! - The repair writes exactly the bytes of the original write, so only corrupt bytes change. A
 //!   crash during the repair therefore does no harm.
-//! - One block is repaired at a time, in a read buffer or, if it is larger, in a temporary buffer.
-//!   Its segment stays in use until the repair ends.
+//! - One block is repaired at a time. The repair uses a read buffer, or a temporary buffer if the block is too large
+//!   for that. The block's segment stays in use until the repair ends.
 //! - A block is left as it is if its own header is corrupt, or if a corrupt record is not in the
 //!   index.
 
@@ -24,8 +23,8 @@ use crate::space::Space;
 /// The token of a repair's reads and writes. No other operation uses it.
 pub(crate) const REPAIR_TOKEN: u64 = u64::MAX - 1;
 
-/// The maximum number of corrupt blocks that wait to be collected. The scrubber's next pass finds
-/// the others again.
+/// The maximum number of corrupt blocks that wait to be collected. The scrubber's next pass finds any further corrupt
+/// blocks again.
 const CORRUPT_MAX: usize = 16;
 
 /// A corrupt block that can be repaired, with the list of entries that the repair needs.
@@ -193,8 +192,8 @@ impl Repair {
         }
     }
 
-    /// Handles the completed write. Returns the error if it leaves the file's content unknown,
-    /// which must fail the log.
+    /// Handles the repair's completed write. Returns an error if the write has left the file's content unknown. The
+    /// caller must then fail the log.
     pub(crate) fn written(
         &mut self,
         operation: Operation,
@@ -253,8 +252,8 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &LogView<'_>, cipher: &LogCipher) -
         let known = record::decode(&bytes[from..], seeds, offset).map(|found| found.flags());
         offsets.push((record, offset, from, known));
     }
-    // The restart and supersede flags of records with lost headers are unknown. Assume that only
-    // the first such record has one, and try each value until the block's checksums match.
+    // If a record's header is lost, its restart and supersede flags are unknown. Assume that only the first such record
+    // has a flag, and try each value until the block's checksums match.
     let nameless = offsets.iter().position(|(.., known)| known.is_none());
     for first in [0, FLAG_SUPERSEDES, FLAG_RESTART] {
         for (nth, &(record, offset, from, known)) in offsets.iter().enumerate() {
@@ -297,9 +296,10 @@ fn indexed_offset(
     (is_there && is_inside && position.bytes as usize == needed).then_some(position.offset)
 }
 
-/// Identifies the damaged records of a block through the index. Returns the block with its damaged
-/// entries, and copies of its damaged metadata from memory. Returns `None` if a damaged record is
-/// not live and so cannot be restored.
+/// Uses the index to identify the damaged records of a block.
+///
+/// Returns the block with a list of its damaged entries, and intact in-memory copies of its damaged metadata records.
+/// Returns `None` if a damaged record is not live and so cannot be restored.
 pub(crate) fn name(seen: &Seen, index: &Index) -> Option<(CorruptBlock, Vec<OwnedRecord>)> {
     let mut corrupt = CorruptBlock {
         segment: seen.segment,

@@ -5,7 +5,7 @@
 //!   begins.
 //! - A token bucket limits the bytes read.
 //! - Damage is reported once per pass, with group and index if the record's header is readable.
-//! - If a read finds damage in a segment, the scrubber jumps to that segment.
+//! - If an ordinary read of entries finds damage in a segment, the scrubber jumps to that segment.
 //! - A block that does not fit into the scrubber's buffer is read into a temporary buffer.
 
 use std::collections::VecDeque;
@@ -42,7 +42,8 @@ pub(crate) struct Scrub {
     /// The segment that is being scrubbed. `offset` is the position of the next block in it.
     segment: u64,
     offset: u64,
-    /// The last segment to which the scrubber jumped in this pass because a read found damage there.
+    /// The segment to which the scrubber last jumped during this pass. It jumps to a segment when an ordinary read
+    /// finds damage there.
     hurried: u64,
     found: VecDeque<Damage>,
     /// The total number of bytes read.
@@ -75,8 +76,8 @@ impl Scrub {
         self.bytes_per_second > 0
     }
 
-    /// Jumps to the start of a segment in which a read found damage, unless the scrubber is there
-    /// or has just jumped there.
+    /// Jumps to the start of a segment in which an ordinary read has found damage. Does nothing if the scrubber is in
+    /// that segment, or has just jumped to it.
     pub(crate) fn hurry(&mut self, segment: u64) {
         if self.hurried != segment && self.segment != segment {
             (self.segment, self.offset, self.hurried) = (segment, 0, segment);
@@ -170,8 +171,7 @@ impl Scrub {
             .iter()
             .find(|segment| segment.sequence == self.segment);
         let bytes = &operation.buffer[..operation.bytes];
-        // If the segment became unneeded and gave up its file during the read, the result is ignored
-        // and the next segment follows.
+        // If the segment's file was recycled during the read, ignore the result and go on with the next segment.
         if holder.is_some_and(|segment| segment.slot == operation.slot) {
             self.bytes += bytes.len() as u64;
             if is_read {

@@ -1,5 +1,5 @@
-//! The format of a segment, a part of the log in a file of fixed size whose first 4 KiB identify
-//! it.
+//! The format of a segment, which is one part of the log. Each segment is a file of fixed size, whose first 4 KiB are a
+//! header that identifies the segment.
 //!
 //! ```text
 //!   0  "QUORLOG\0"          56  u64 segment          104  u64 durable

@@ -1,12 +1,12 @@
 //! Tracks which segment files are in use, retired (unneeded, but not yet reusable), free or being
 //! created.
 //!
-//! - The segments in use have consecutive sequence numbers. Only the oldest is ever retired, so a
-//!   record never disappears before a record that it superseded.
+//! - The segments in use have consecutive sequence numbers. Only the oldest is ever retired, so a superseded record
+//!   always disappears before the record that superseded it.
 //! - A retired file is reused only after a durable block has declared its segment unneeded.
-//! - Two free files are reserved, for moving live records out of the oldest segment and for opening the
-//!   log. A full log can therefore be opened, and can free space by releasing entries. Ordinary appends
-//!   are refused while the reserve is incomplete.
+//! - Two free files are reserved: one for moving live records out of the oldest segment, and one for opening the log. A
+//!   full log can therefore be opened, and can free space by releasing entries. Ordinary appends are refused while the
+//!   reserve is incomplete.
 
 use std::collections::VecDeque;
 
@@ -39,8 +39,8 @@ pub(crate) struct Segment {
     pub(crate) metas: u64,
     /// The total size of the live records in bytes.
     pub(crate) bytes: u64,
-    /// The log's LSN when a record of this segment last became unneeded. The segment can be retired
-    /// only after that LSN is durable.
+    /// The log's LSN at the most recent time that one of this segment's records became unneeded. The segment can be
+    /// retired only after that LSN is durable.
     pub(crate) last_death: u64,
     /// The incarnations (openings of the log) that wrote to the segment, as pairs of start offset and
     /// incarnation.
@@ -84,7 +84,7 @@ pub(crate) struct Space {
     segments_max: u32,
     creating: bool,
     refused_ns: Option<u64>,
-    /// The resource whose lack made the last attempt to make a file fail.
+    /// The resource that the process lacked, if the last attempt to create a file failed for that reason.
     shortage: Option<Shortage>,
     /// Segments made since opening, for the statistics.
     pub(crate) created: u64,
@@ -219,7 +219,7 @@ impl Space {
         Some(slot)
     }
 
-    /// Marks all files as holding old records, which the purge must overwrite.
+    /// Marks all files as holding old records, so that the purge (the erasure of old records) overwrites them.
     pub(crate) fn begin_purge(&mut self) {
         let used = self.used.iter().map(|segment| segment.slot);
         let others = self.retired.iter().map(|(_, slot)| slot).chain(&self.free);
@@ -228,7 +228,7 @@ impl Space {
         }
     }
 
-    /// Tells the purge which files are free, and returns whether it needs the log to begin another segment.
+    /// Tells the purge which files are free, and returns whether the purge needs the log to begin another segment.
     pub(crate) fn purge_needs_segment(&mut self) -> bool {
         let Some(newest) = self.used.back() else {
             return false;
@@ -241,9 +241,10 @@ impl Space {
             || self.purge.is_stale(newest.slot) && has_clean_file
     }
 
-    /// Returns whether the purge needs the caller to release the entries of the oldest segment. While the newest
-    /// segment has old records too, the purge asks only if it lacks a free file, because the caller would otherwise
-    /// have to release entries twice.
+    /// Returns whether the purge needs the caller to release the entries of the oldest segment.
+    ///
+    /// If the newest segment has old records too, the result is true only when the log has no free file beyond its
+    /// reserve. Asking earlier would make the caller release entries twice.
     pub(crate) fn purge_needs_release(&self) -> bool {
         let is_stale = |segment: &Segment| self.purge.is_stale(segment.slot);
         let lacks_file = self.free.len() <= RESERVED && !self.has_some_soon();
@@ -268,7 +269,8 @@ impl Space {
         self.free.len() >= RESERVED
     }
 
-    /// Retires unneeded segments, oldest first, if the records that made them unneeded are durable.
+    /// Retires unneeded segments, oldest first. A segment is retired only once the records that made it unneeded are
+    /// durable.
     pub(crate) fn retire(&mut self, durable: u64) {
         while self.used.len() > 1 {
             let oldest = &self.used[0];
@@ -283,8 +285,8 @@ impl Space {
         }
     }
 
-    /// Frees the retired files below `live`. Call it when a durable block has declared those
-    /// segments unneeded.
+    /// Frees the files of the retired segments with numbers below `live`. Call it when a durable block has declared
+    /// those segments unneeded.
     pub(crate) fn confirmed(&mut self, live: u64) {
         let early = is_planted(Mutant::RetiredTooEarly);
         while self
@@ -339,8 +341,8 @@ impl Space {
         self.next_slot
     }
 
-    /// Returns the resource, such as descriptors, whose lack prevents the creation of a segment
-    /// file that is needed.
+    /// If a segment file is needed but cannot be created, returns the resource that the process lacks, such as file
+    /// descriptors.
     pub(crate) fn shortage(&self) -> Option<Shortage> {
         let ready = self.free.len() + self.retired.len();
         self.shortage.filter(|_| ready < READY + RESERVED)

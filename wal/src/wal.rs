@@ -67,7 +67,7 @@ pub struct Wal<D: Device> {
     tally: Tally,
     previous_crc: u32,
     durable: Lsn,
-    /// The sequence number of the last block that is durable together with all blocks before it.
+    /// The highest block sequence number up to which all blocks are durable.
     durable_block: u64,
     /// The oldest needed segment, according to the last durable block.
     confirmed_live: u64,
@@ -298,9 +298,10 @@ impl<D: Device> Wal<D> {
         Ok(())
     }
 
-    /// Returns a free file for the first block of this incarnation. Repeated starts that each found
-    /// a damaged end can use up the reserved files. In that case this creates a file beyond the
-    /// configured limit.
+    /// Returns a free file for the first block after the log is opened.
+    ///
+    /// The reserved files can run out if several starts in a row each find the log's end damaged. In that case this
+    /// function creates a file beyond the configured limit.
     fn slot_to_open(&mut self) -> Result<u32, DeviceError> {
         if let Some(slot) = self.space.take_free(true) {
             return Ok(slot);
@@ -415,9 +416,8 @@ impl<D: Device> Wal<D> {
     /// Relocates a group: appends all its entries again, unchanged, so that their old segments can
     /// be recycled.
     ///
-    /// The entries go into one block, so a crash leaves either all old copies or all new copies. If
-    /// they exceed an ordinary block, a larger block is allocated. The call may use reserved space
-    /// when the log is full.
+    /// The entries go into one block, so the relocation is atomic in a crash. If they exceed an ordinary block, a
+    /// larger block is allocated. The call may use reserved space when the log is full.
     ///
     /// # Errors
     /// See [`AppendError`]. Nothing is appended in case of an error. The error is `TooLarge` if the
@@ -716,13 +716,16 @@ impl<D: Device> Wal<D> {
         begun
     }
 
-    /// Returns whether the scrubber or a purge does a little work in every call of `submit`.
+    /// Returns whether the scrubber or a purge (see `begin_purge`) is active. Both do a little work in every call of
+    /// `submit`.
     pub fn scrubs(&self) -> bool {
         self.options.scrub_bytes_per_second > 0 || self.is_purging()
     }
 
-    /// Begins to remove all present entries from the disk, also those that were released long ago. The caller must
-    /// release the entries of the oldest segment whenever [`Wal::purge_needs_release`] says so.
+    /// Begins a purge, which erases all current entries from the disk, and also the remains of entries that were
+    /// released long ago.
+    ///
+    /// The caller must release the entries of the oldest segment whenever [`Wal::purge_needs_release`] says so.
     pub fn begin_purge(&mut self) {
         self.space.begin_purge();
     }
@@ -760,8 +763,8 @@ impl<D: Device> Wal<D> {
         now_ns: u64,
     ) {
         let segment_bytes = self.device.segment_bytes();
-        // The kernel may report a file's write error only once, to any writer. This error can therefore concern an
-        // ordinary block too.
+        // The kernel may report a file's write error only once, to any of its writers. The purge's error may therefore
+        // really belong to an ordinary block.
         if let Err(error) = (self.space.purge).written(&operation, result, segment_bytes, now_ns) {
             self.failed.get_or_insert(Failure::Write(error));
         }
@@ -807,9 +810,10 @@ impl<D: Device> Wal<D> {
         true
     }
 
-    /// Queues an end marker (an empty block) if appends or a purge wait for a retired segment's file and no
-    /// write is in flight. The file can be reused only after a durable block has declared it
-    /// unneeded.
+    /// Queues an end marker (an empty block) so that a retired segment's file becomes reusable.
+    ///
+    /// Such a file can be reused only after a durable block has declared it unneeded. The marker is queued only if
+    /// appends or a purge are waiting for the file, and no write is in flight.
     fn close_end_marker(&mut self) -> bool {
         let waits = (self.starved || self.is_purging())
             && self.flight.is_empty()
@@ -859,8 +863,7 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Appends the current metadata records of the oldest segment again, if they alone keep that
-    /// segment in use.
+    /// Appends the oldest segment's live metadata records again, if only those records keep the segment in use.
     fn relocate(&mut self) {
         if !self.space.oldest_holds_only_metadata() || self.flight.is_refused() {
             return;
@@ -976,8 +979,8 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Advances the durable LSN over every block that is durable together with all blocks before
-    /// it, and frees the segments that this makes unneeded.
+    /// Advances the durable LSN to the last block up to which all blocks are durable, and frees the segments that are
+    /// then unneeded.
     fn advance(&mut self) {
         if self.failed.is_some() {
             return;
@@ -1017,7 +1020,8 @@ impl<D: Device> Wal<D> {
         self.life.birth
     }
 
-    /// Reserves space in the watermark file for this many groups.
+    /// Reserves space for this many groups in the watermark file, which records how far the log and each group were
+    /// durable.
     pub fn reserve_marks(&mut self, groups: usize) {
         self.watermarks.reserve_groups(groups);
     }
@@ -1091,9 +1095,10 @@ impl<D: Device> Wal<D> {
             && self.repair.is_idle()
     }
 
-    /// Releases the entries of a group up to and including `upto`. A segment file is recycled once
-    /// all its records are released or superseded. Releases are not persisted, so the next opening
-    /// may return released entries again.
+    /// Releases the entries of a group up to and including `upto`.
+    ///
+    /// A segment file is recycled once all its records are released or superseded. Releases are not persisted, so
+    /// recovery may return released entries again.
     pub fn release(&mut self, group: u64, upto: u64) {
         let lsn = self.next_lsn - 1;
         let space = &mut self.space;
@@ -1103,9 +1108,8 @@ impl<D: Device> Wal<D> {
         self.advance();
     }
 
-    /// Releases all entries of a group. The next entry that is appended restarts the group and is
-    /// flagged accordingly on disk. Until that entry is durable, the next opening may return the
-    /// old entries.
+    /// Releases all entries of a group. The group's next entry may have any index, and is flagged on disk as a restart.
+    /// Until that entry is durable, recovery may return the old entries.
     pub fn restart(&mut self, group: u64) {
         let lsn = self.next_lsn - 1;
         let space = &mut self.space;
@@ -1146,7 +1150,8 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Returns the resource whose lack keeps the log from making its next segment.
+    /// If the log cannot create its next segment file, returns the resource that the process lacks, such as file
+    /// descriptors.
     pub fn shortage(&self) -> Option<crate::shortage::Shortage> {
         self.space.shortage()
     }
@@ -1235,9 +1240,10 @@ impl<D: Device> Wal<D> {
         self.latencies.drain(..).for_each(found);
     }
 
-    /// Requests the entries `first..=last` of a group, limited to `bytes_max` of payload but at
-    /// least one entry. After further calls of `submit` and `poll`, [`Wal::next_read`] returns the
-    /// result with `token`. The result may end before `last`.
+    /// Requests the entries `first..=last` of a group, up to `bytes_max` bytes of payload.
+    ///
+    /// The first entry is returned even if it is larger. After further calls of `submit` and `poll`, [`Wal::next_read`]
+    /// returns the result with `token`. The result may end before `last`.
     ///
     /// # Errors
     /// Fails if the request cannot be served. See [`ReadError`].
@@ -1284,9 +1290,10 @@ impl<D: Device> Wal<D> {
         None
     }
 
-    /// Starts to repair a block in place. `records` are the entries that the block lists and the
-    /// metadata that was returned with it. After further calls of `submit` and `poll`,
-    /// [`Wal::next_repaired`] returns the outcome.
+    /// Starts to repair a block in place.
+    ///
+    /// `records` are intact copies of the entries that `corrupt` lists, and the metadata that `next_corrupt` returned.
+    /// After further calls of `submit` and `poll`, [`Wal::next_repaired`] returns the outcome.
     ///
     /// Returns false while another repair is under way, or if the log has failed.
     #[must_use]
@@ -1300,9 +1307,10 @@ impl<D: Device> Wal<D> {
         self.repair.next_done()
     }
 
-    /// Returns whether the scrubber can lead to the repair of an entry that a read found damaged.
-    /// It cannot if it is disabled, or if the entry was already lost at opening, because the index
-    /// has no position for such an entry.
+    /// Returns whether an entry that a read found damaged can still be repaired in place.
+    ///
+    /// Only the scrubber starts repairs, so the result is false if the scrubber is disabled. It is also false if the
+    /// entry was already lost when the log was opened, because the index has no position for such an entry.
     #[must_use]
     pub fn may_be_repaired(&self, group: u64, index: u64) -> bool {
         let position = self.index.group(group).and_then(|one| one.position(index));

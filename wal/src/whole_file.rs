@@ -1,7 +1,7 @@
-//! Reads a whole file into memory, up to a limit of size that the caller states.
+//! Reads a whole file into memory, up to a size limit that the caller sets.
 //!
-//! A path may name anything: a file of any size, a device that never ends, or a pipe that nobody
-//! writes to. None of them exhausts the memory, and only [`open_input`] waits for ever.
+//! A path may name anything: a file of any size, a device that never ends, or a pipe that nobody writes to. No such
+//! input can exhaust the memory, and only [`open_input`] waits without a timeout.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -11,7 +11,7 @@ use std::path::Path;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};
 
-/// The seconds for which a pipe or a device may deliver no data.
+/// The timeout in seconds for a pipe or a device that delivers no data.
 const SILENCE_SECONDS_MAX: i64 = 10;
 
 /// Returns the content of a file that has at most `bytes_max` bytes.
@@ -34,9 +34,11 @@ pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     read_with_timeout(&file, bytes_max, Some(SILENCE_SECONDS_MAX))
 }
 
-/// Opens the input of a command, which may have `bytes_max` bytes. A regular file is returned. Any other input can be
-/// read only once, so it is written to `copy`, for however long another program takes to produce it. Without a path the
-/// input is standard input, which cannot be opened again by a name if it is a socket.
+/// Opens the input of a command, which may have at most `bytes_max` bytes.
+///
+/// If the input is a regular file, that file is returned. Any other input can be read only once, so it is copied to
+/// `copy`, without a timeout. Without a path, the function reads standard input directly, because a socket cannot be
+/// reopened by name.
 ///
 /// # Errors
 /// Returns the system's error, or `FileTooLarge`.
@@ -81,7 +83,8 @@ fn read_with_timeout(file: &File, bytes_max: u64, seconds: Option<i64>) -> io::R
     Ok(bytes)
 }
 
-/// Lets `take` read the file to its end, and calls it again whenever it has had to stop for more data.
+/// Calls `take` to read the file to its end. Whenever `take` runs out of available data, waits for more and calls it
+/// again.
 fn drain(
     file: &File,
     bytes_max: u64,

@@ -1,5 +1,7 @@
-//! Tests that the readers of a chapter never see damage on the disk, with and without encryption, and
-//! that the copies in memory keep to their limit.
+//! Tests that the readers of a chapter (a file with a finished part of a group's state) never see damage on the disk,
+//! with and without encryption.
+//!
+//! Also tests that the in-memory copies stay within their limit.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -103,7 +105,7 @@ impl Disk {
 fn a_chapter_of_any_length_is_read_back_as_it_was_written() {
     let _turn = cache_of(MEMORY);
     for mut disk in disks() {
-        // The last is too large to stay in memory.
+        // The last file is too large to stay in memory.
         let lengths = [
             0,
             1,

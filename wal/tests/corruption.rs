@@ -1,4 +1,4 @@
-//! Tests recovery from corruption throughout a log, and from every kind of disk fault.
+//! Tests recovery from corruption at any position in a log, and from every kind of disk fault.
 //!
 //! Recovery must report every loss, return the intact records, and never return a record that was
 //! not appended.
@@ -370,8 +370,8 @@ fn writes_that_are_lost_or_go_astray() {
     }
 }
 
-/// Simulates a lost or misdirected write. The range `hit` gets its earlier content `before` back,
-/// and its data lands on the range `over`, if that is given.
+/// Simulates a lost or misdirected write. The range `hit` gets its earlier content `before` back, and if `over` is
+/// given, the written data lands on that range instead.
 fn stray(disk: &MemoryDisk, hit: (u32, u64, u64), before: &[u8], over: Option<(u32, u64, u64)>) {
     let at = |(_, offset, bytes): (u32, u64, u64)| offset as usize..(offset + bytes) as usize;
     let mut moved = Vec::new();
@@ -492,8 +492,10 @@ struct Found {
     with_older: u64,
 }
 
-/// For each provably durable write, simulates that it was lost, and that it was misdirected onto each
-/// of the other such writes. Checks that recovery reports every missing entry above index `given_up`.
+/// Takes each write that later writes prove to be durable.
+///
+/// Simulates the loss of that write, and its misdirection onto each of the other such writes. Checks that recovery
+/// reports every missing entry above index `given_up`.
 fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found) {
     let whole = open(&MemoryDisk::from_image(SEGMENT_BYTES, disk.image()));
     let all: BTreeMap<u64, Made> = whole
@@ -517,7 +519,7 @@ fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found
             let opened = open(&damaged);
             let shown = shown_by_lsn(&opened);
             for (lsn, made) in &shown {
-                // Released entries may be returned again, unchanged.
+                // Recovery may return released entries again, but only unchanged.
                 let is_known = all.get(lsn).is_none_or(|known| known == *made);
                 assert!(
                     is_known && (all.contains_key(lsn) || made.index <= given_up),

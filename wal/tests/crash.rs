@@ -1,4 +1,5 @@
-//! Tests a crash at every step of short runs, with every rule for which writes in flight survive.
+//! Tests a crash at every step of short runs. At each step, it tries every rule that decides which writes in flight
+//! survive.
 //!
 //! After each crash:
 //!
@@ -40,8 +41,8 @@ impl Random {
     }
 }
 
-/// The reference model: all records that were appended and not truncated, by LSN, and which of them
-/// must survive.
+/// The reference model: all records that were appended and not truncated, by LSN. It also tracks which of them must
+/// survive a crash.
 #[derive(Clone, Default)]
 struct Model {
     appended: BTreeMap<u64, Made>,
@@ -346,8 +347,8 @@ fn seeds(first: u64, count: u64) -> std::ops::Range<u64> {
     first..first + count * factor.unwrap_or(1)
 }
 
-/// Applies some sectors of a write to the image. Seeds below 17 keep that many leading sectors, and
-/// other seeds keep random ones.
+/// Applies some sectors of a write to the disk image. If the seed is below 17, it is the number of leading sectors to
+/// apply. Other seeds select random sectors.
 fn torn(write: &(u32, u64, Vec<u8>), seed: u64, image: &mut BTreeMap<u32, Vec<u8>>) {
     let (slot, offset, bytes) = write;
     let mut random = Random(seed);

@@ -239,7 +239,7 @@ fn repeated_key_streams(lives: u64, salt_of: fn(u64) -> u64, has_one_checksum: b
 fn no_key_stream_covers_two_texts_in_restored_images_and_cloned_processes() {
     let records =
         std::env::var("QUORATE_NONCES").map_or(100_000, |it| it.parse().expect("a number"));
-    // Every four restarts share a salt, as the clones of a running process do.
+    // Each salt is shared by four restarts, which simulates clones of a running process.
     assert_eq!(
         repeated_key_streams(records / RECORDS_OF_A_LIFE, |life| life / 4, false),
         0

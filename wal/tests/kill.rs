@@ -77,9 +77,10 @@ fn child() {
     }
 }
 
-/// Opens a device, and retries while its folder is locked. A killed process's io_uring instance
-/// keeps the lock until its writes have ended, so that none lands in a log that another process has
-/// read.
+/// Opens a device, and retries while its folder is locked.
+///
+/// A killed process's io_uring instance keeps the lock until its writes have ended, so that no late write lands in a
+/// log that another process has already read.
 fn open_with_retries<D: Device + 'static>(open: impl Fn() -> Result<D, DeviceError>) -> D {
     for _ in 0..200_000 {
         match open() {

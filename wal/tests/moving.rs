@@ -13,8 +13,8 @@ use crate::support::{Made, Opened, SEGMENT_BYTES, open, put, settle};
 const STUCK: u64 = 1;
 const BUSY: u64 = 2;
 
-/// The two sizes of the stuck group's five entries. With the first they fit into an ordinary block,
-/// and with the second they need an oversized one.
+/// The two payload sizes that are tried for the five entries of the `STUCK` group. With the first size the entries fit
+/// into an ordinary block, and with the second they need an oversized block.
 const SIZES: [usize; 2] = [700, 9_000];
 
 fn held(bytes: usize) -> Vec<Made> {
@@ -23,7 +23,7 @@ fn held(bytes: usize) -> Vec<Made> {
         .collect()
 }
 
-/// Returns the stuck group's entries that result from replaying the recovered records.
+/// Replays the recovered records, and returns the resulting entries of the `STUCK` group.
 fn known(opened: &Opened<MemoryDevice>) -> Vec<Made> {
     let mut known: BTreeMap<u64, Made> = BTreeMap::new();
     for (_, made) in opened.shown.iter().filter(|(_, made)| made.group == STUCK) {

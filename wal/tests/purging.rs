@@ -1,4 +1,5 @@
-//! A purge removes all earlier entries from the disk, and a crash at any of its steps loses no later record.
+//! Tests that a purge erases all earlier entries from the disk, and that a crash at any step of the purge loses no
+//! later record.
 
 use wal::device::memory::{Crash, MemoryDisk};
 use wal::{Kind, Options};
@@ -31,7 +32,7 @@ fn purge(segments_max: u32, is_busy: bool) {
     for index in 1..=EARLIER {
         put(&mut wal, &Made::entry(77, index, 5, BYTES));
         settle(&mut wal);
-        // The newest entry stays, and the others lie in recycled files.
+        // Keep only the newest entry, so that the others end up in recycled files.
         wal.release(77, index - 1);
     }
     assert!(has_earlier_entry(&disk));

@@ -136,7 +136,7 @@ fn a_corrupt_payload_is_written_again_where_it_lies() {
 
 #[test]
 fn a_corrupt_header_or_head_is_written_again_where_it_lies() {
-    // Damage each byte of entry 44's header and of its head, which has twelve bytes.
+    // Damage each byte of entry 44's header, and of the twelve bytes of its `head` field.
     for byte in 0..HEADER as u64 + 12 {
         outlives(
             |disk| {

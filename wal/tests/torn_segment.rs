@@ -9,8 +9,7 @@ const LARGE: usize = 11 << 10;
 
 #[test]
 fn what_is_acknowledged_after_a_torn_large_write_survives_the_next_crash() {
-    // The large write starts at every offset of a segment. At some offsets it does not fit and
-    // starts a new segment.
+    // Try the large write at every offset of a segment. At some offsets it does not fit and starts a new segment.
     for before in 0..2 * SEGMENT_BYTES / 4096 {
         for sectors in [1, 8, 9, 16, 20] {
             let disk = MemoryDisk::new(SEGMENT_BYTES, 1);

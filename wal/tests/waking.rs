@@ -1,5 +1,4 @@
-//! Tests that a thread that waits for a completion is woken, whether the operation succeeded or
-//! failed.
+//! Tests that a thread waiting for an I/O completion is woken, whether the operation succeeded or failed.
 
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,7 +13,7 @@ use wal::{Device, DeviceError};
 
 use crate::support::{SEGMENT_BYTES, UringDisk};
 
-/// The edge-triggered epoll in which a device's owner sleeps, as a core does.
+/// An edge-triggered epoll instance, in which the test sleeps as a core would while it waits for its device.
 struct Owner(OwnedFd);
 
 impl Owner {

@@ -31,8 +31,8 @@ fn filled(disk: &MemoryDisk, slot: u32) -> usize {
 
 #[test]
 fn an_end_that_was_erased_is_missed() {
-    // The cases erase the last block, the second half, all blocks and the entire file. The fifth
-    // fills the file with garbage.
+    // The first four cases erase the last block, the second half, all blocks and the entire file. The fifth fills the
+    // file with garbage.
     for part in [1, 2, 3, 4, 5] {
         let disk = MemoryDisk::new(SEGMENT_BYTES, 0);
         let mut opened = open(&disk);
@@ -194,8 +194,7 @@ fn groups_are_marked_and_found_again_on_a_real_disk() {
     assert_eq!(open(&copy).report.trust, expected);
 }
 
-/// The first released version continues a log without updating its watermarks, so stale watermarks
-/// must not count as proof.
+/// The first release appends to a log without updating its watermarks, so stale watermarks must not count as proof.
 #[test]
 fn marks_of_an_earlier_start_prove_nothing() {
     let disk = FileDisk::new();

@@ -1,4 +1,5 @@
-//! Compares written bytes with the hex dump of a worked example, for the log and sealed segments.
+//! Compares written bytes with the hex dump of a worked example. The tests of the log and of sealed segments share this
+//! helper.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

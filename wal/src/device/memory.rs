@@ -118,8 +118,7 @@ impl Written {
 struct Inner {
     segment_bytes: u64,
     slots: BTreeMap<u32, Sparse>,
-    /// The time at which the next operation completes, ignoring held writes, or `u64::MAX` if there
-    /// is none.
+    /// The time at which the next operation completes, ignoring held writes, or `u64::MAX` if no operation is due.
     next_due_ns: u64,
     pending: Vec<Pending>,
     creating: Vec<(u32, u64)>,
@@ -149,13 +148,14 @@ struct Inner {
     watermarks: WatermarkFile,
 }
 
-/// The simulated watermark file: its content in the page cache (`seen`) and on the disk.
+/// The simulated watermark file, which records how far the log was durable. It has one content in the page cache
+/// (`seen`), and one on the disk.
 #[derive(Debug, Clone, Default)]
 struct WatermarkFile {
     seen: Vec<u8>,
     on_disk: Vec<u8>,
-    /// The number of durable log writes that the watermarks in the page cache cover, as of the last
-    /// call of `settle`. `on_disk_upto` is the same for the watermarks on the disk.
+    /// The number of durable log writes that the watermarks in the page cache cover, as of the last call of
+    /// `MarkStore::settle`. `on_disk_upto` is the same for the watermarks on the disk.
     seen_upto: u64,
     on_disk_upto: u64,
     power_losses: u32,
@@ -324,8 +324,8 @@ impl MemoryDisk {
         self.lock().slots_max = slots_max;
     }
 
-    /// Injects a shortage of a resource, which fails the creation of files and the reads during the
-    /// opening of a log. `None` ends the shortage.
+    /// Simulates that the process lacks a resource, or ends that simulation if the argument is `None`. The shortage
+    /// fails the creation of files, and the reads that happen while a log is opened.
     pub fn set_shortage(&self, shortage: Option<Shortage>) {
         self.lock().shortage = shortage;
     }
@@ -343,16 +343,17 @@ impl MemoryDisk {
         self.lock().unreadable.push((slot, offset, bytes));
     }
 
-    /// Makes reads of this range return what its last durable write overwrote, until the range is
-    /// written again.
+    /// Makes reads of this range return stale data until the range is written again. The stale data is the content from
+    /// before the range's last durable write.
     pub fn stale_reads(&self, slot: u32, offset: u64, bytes: u64) {
         let before = self.before(slot, offset, bytes);
         self.lock().stale.push((slot, offset, before));
     }
 
-    /// Returns the bytes that the latest durable write of exactly this range overwrote. They may stem
-    /// from an earlier use of the file or from a tail that recovery truncated. Returns zeros if the
-    /// disk does not remember such a write.
+    /// Returns the bytes that the latest durable write of exactly this range overwrote.
+    ///
+    /// Those bytes may come from an earlier use of the file or from a tail that recovery truncated. Returns zeros if
+    /// the disk does not remember such a write.
     #[must_use]
     pub fn before(&self, slot: u32, offset: u64, bytes: u64) -> Vec<u8> {
         let inner = self.lock();
@@ -374,12 +375,13 @@ impl MemoryDisk {
         self.edit(slot, |bytes| bytes[offset as usize] ^= 1 << (bit & 7));
     }
 
-    /// Uses the random number `roll` to pick a durable write to damage, such that recovery cannot
-    /// mistake the damage for a torn tail. Returns the write's slot, offset and length, or `None` if
-    /// the picked write does not qualify.
+    /// Picks a durable write for a test to damage, using the random number `roll`.
     ///
-    /// A write qualifies if it was not overwritten, and if at least two later writes started when this
-    /// write and all earlier ones were already durable.
+    /// The write qualifies only if recovery could not mistake the damage for a torn tail. Returns the write's slot,
+    /// offset and length, or `None` if the picked write does not qualify.
+    ///
+    /// That has two conditions. The write must not have been overwritten. And at least two later writes must have
+    /// started after this write and all earlier ones were durable.
     #[must_use]
     pub fn settled_write(&self, roll: u64) -> Option<(u32, u64, u64)> {
         let inner = self.lock();
@@ -419,9 +421,10 @@ impl MemoryDisk {
         }
     }
 
-    /// Returns the slot and offset of the `back`-th newest durable write, where 1 is the newest and
-    /// 0 gives `None`. The search stops early at the oldest remembered write, or where the writes
-    /// change to another file.
+    /// Returns the slot and offset of a recent durable write.
+    ///
+    /// `back` is 1 for the newest write, 2 for the one before it, and so on. For 0, the result is `None`. The search
+    /// stops early at the oldest remembered write, or at the first write to the current file.
     #[must_use]
     pub fn written_before(&self, back: u64) -> Option<(u32, u64)> {
         let inner = self.lock();
@@ -435,8 +438,8 @@ impl MemoryDisk {
         older.last().map(|one| (one.slot, one.offset))
     }
 
-    /// Returns whether the watermarks cover the durable write at this offset, and whether they
-    /// would still cover it after a power failure.
+    /// Returns two flags: whether the watermarks record the write at this offset as durable, and whether they would
+    /// still do so after a power failure.
     #[must_use]
     pub fn is_marked(&self, slot: u32, offset: u64) -> (bool, bool) {
         let inner = self.lock();
@@ -517,9 +520,8 @@ impl MemoryDisk {
         (inner.watermarks.seen, inner.watermarks.on_disk) = (watermarks.clone(), watermarks);
     }
 
-    /// Replaces all slots and watermarks by those of `earlier`, a result of
-    /// [`MemoryDisk::after_crash`]. Unlike after `exchange_all`, the disk does not look like a
-    /// copy.
+    /// Replaces all slots and watermarks by those of `earlier`, a result of [`MemoryDisk::after_crash`]. Recovery does
+    /// not regard the disk as a copy afterwards, as it does after `exchange_all`.
     pub fn revert_to(&self, earlier: &Self) {
         self.exchange_all(earlier.image(), earlier.marks());
         let is_copy = earlier.lock().watermarks.is_copy;
@@ -798,7 +800,7 @@ struct MemoryWatermarks {
 }
 
 impl MemoryWatermarks {
-    /// Applies a change to the watermarks, unless a crash or a newer device has ended this device.
+    /// Applies a change to the watermarks, unless a crash or a newer device has invalidated this device.
     fn change(&self, change: impl FnOnce(&mut WatermarkFile)) {
         let mut inner = self.disk.lock();
         if inner.life == self.life {

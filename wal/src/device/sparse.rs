@@ -63,8 +63,8 @@ impl Sparse {
         self.exchange(offset, bytes, |_| {})
     }
 
-    /// Writes like `write`, and passes the previous content of each touched page, without trailing
-    /// zeros, to `before`.
+    /// Acts as `write`, and also calls `before` with the previous content of each page that it changes. That content
+    /// has no trailing zeros.
     pub(crate) fn exchange(
         &mut self,
         offset: usize,

@@ -1,5 +1,4 @@
-//! The fast device, which uses its own io_uring instance, direct I/O and durable writes from
-//! registered buffers.
+//! The fast device. It has its own io_uring instance, and makes durable writes with direct I/O from registered buffers.
 #![expect(
     unsafe_code,
     reason = "the ring is shared memory with the kernel, which reads and writes our buffers"
@@ -60,8 +59,8 @@ fn barred(error: &io::Error) -> DeviceError {
     DeviceError::Barred(Errno(error.raw_os_error().unwrap_or(0)))
 }
 
-/// Creates a ring with default flags. Completions then interrupt the thread, so a thread that spins
-/// sees them as early as one that sleeps.
+/// Creates a ring with default flags. With these flags the kernel interrupts the thread to post a completion, so a
+/// spinning thread sees completions as early as a sleeping thread.
 fn new_ring() -> Result<IoUring, DeviceError> {
     IoUring::new(FLIGHT_MAX as u32).map_err(|error| barred(&error))
 }
@@ -94,8 +93,8 @@ impl UringDevice {
         self
     }
 
-    /// Opens or creates the folder for segments of this size. A background thread calls `waker`
-    /// whenever it has created a segment. Reads and writes make the device's descriptor readable.
+    /// Opens or creates the folder for segments of this size. A background thread calls `waker` whenever it has created
+    /// a segment. Completed reads and writes make the device's descriptor readable.
     ///
     /// # Errors
     /// Returns [`DeviceError::Barred`] if io_uring is not allowed. Also fails if the folder cannot
@@ -456,7 +455,7 @@ fn the_ring_holds_the_lock_however_few_files_the_process_may_have() {
     };
     let file = tempfile::tempfile().expect("a temporary file");
     let before = getrlimit(Resource::Nofile);
-    // This is the default limit of most systems, and enough for the tests that run in parallel.
+    // This is the default limit of open files on most systems. It is enough for the tests that run in parallel.
     let usual = Rlimit {
         current: Some(1024),
         ..before

@@ -1,12 +1,12 @@
-//! Stores the watermarks, which record how far a log was durable, in a memory-mapped file, so that
-//! storing one needs no system call.
+//! Stores the watermarks, which record how far a log was durable. They are in a memory-mapped file, so updating one
+//! needs no system call.
 #![expect(
     unsafe_code,
     reason = "a mapping and the handing over of a range have no safe form"
 )]
 //!
-//! - On a copy-on-write file system, a store to mapped memory raises SIGBUS when the disk is full.
-//!   There the file is updated with ordinary writes.
+//! - On a copy-on-write file system, a store to mapped memory raises SIGBUS when the disk is full. On such file
+//!   systems, the file is therefore updated with ordinary writes.
 //! - The file contains its own inode number and creation time, so that a copy can be recognised.
 
 use std::fs::File;
@@ -55,7 +55,7 @@ fn identity_of(file: &File) -> Option<[u8; IDENTITY_BYTES]> {
     identity[..8].copy_from_slice(&found.stx_ino.to_le_bytes());
     identity[8..16].copy_from_slice(&found.stx_btime.tv_sec.to_le_bytes());
     identity[16..20].copy_from_slice(&found.stx_btime.tv_nsec.to_le_bytes());
-    // This byte distinguishes an identity from all zeros, which mean that none was stored yet.
+    // This byte makes every stored identity nonzero, because all zeros means that no identity was stored yet.
     identity[20] = 1;
     Some(identity)
 }
@@ -171,8 +171,7 @@ impl MarkStore for FolderWatermarks {
     fn settle(&mut self) {
         if let Backing::Written(held, dirty) = &mut self.kept {
             for (from, until) in dirty.drain(..) {
-                // If a full disk refuses the write, the next opening manages without this
-                // watermark.
+                // If a full disk refuses the write, the next start does without this watermark.
                 let _ = self.file.write_all_at(&held[from..until], from as u64);
             }
         }

@@ -1,15 +1,17 @@
-//! The memory that holds verified copies of files, within one limit for the whole process.
+//! A cache of verified in-memory copies of files, with one size limit for the whole process.
 //!
-//! A chapter enters the cache whole, as the buffer from which it was written or into which it was read.
-//! Its readers then never touch the disk. If the cache is full, it evicts the oldest copy, and pages
-//! that file in on demand from then on. Encrypted snapshots and sealed segments are always paged in.
+//! A chapter (a finished part of a group's state) enters the cache as a whole. Its copy is the buffer from which it was
+//! written or into which it was read, so its readers do not touch the disk. If the cache is full, it evicts the oldest
+//! copy. From then on, that file is *paged in*: its chunks are read on demand. Snapshots and sealed segments are always
+//! paged in if they are encrypted.
 //!
 //! To evict a range, the cache maps an empty file at its addresses, so that an access raises SIGBUS.
 //! The handler reads the chunk into new memory, verifies it, and moves that memory to the chunk's
 //! address atomically.
 //!
-//! - Every thread always reads the same bytes at an address. The only exception is a chunk that the
-//!   disk no longer returns intact. It reads as zeros, and the file's [`Watch`] is notified first.
+//! - Every thread always reads the same bytes at an address. The only exception is a chunk that the disk no longer
+//!   returns intact. Such a chunk reads as zeros, and the file's [`Watch`] is notified before any thread sees the
+//!   zeros.
 //! - The handler may take the cache's lock, because no code that holds the lock reads a copy. The
 //!   handler allocates nothing.
 //! - Accesses by the kernel raise no signal, so a system call that is given evicted bytes fails with
@@ -39,8 +41,8 @@ const CHUNKS_MIN: usize = 64;
 const CHUNKS_MAX: usize = 1 << 20;
 /// The usual `vm.max_map_count`.
 const MAPPINGS_USUAL: usize = 65_530;
-/// The number of buffers that are kept for reuse, because touching new memory costs more than writing
-/// it to the disk. A ledger drops eight chapters at a time.
+/// The number of buffers that are kept for reuse, because page faults in a fresh buffer cost more than writing the
+/// buffer to the disk. A ledger frees eight chapter buffers at a time.
 const SPARES_MAX: usize = 16;
 /// The sizes of the buffers that are worth keeping.
 pub(super) const SPARE_BYTES: std::ops::RangeInclusive<usize> = 2 << 20..=16 << 20;
@@ -60,13 +62,13 @@ pub fn memory_bytes() -> usize {
     cache().map_or(0, |cache| cache.bytes())
 }
 
-/// Returns the size of the largest file that is kept whole. It is also the memory that paged-in
-/// chunks may take before the oldest of them is evicted.
+/// Returns the size in bytes of the largest file that the cache keeps as a whole. The same value limits the total size
+/// of the chunks that are read on demand. Beyond it, the oldest chunk is evicted.
 pub(super) fn share_bytes() -> usize {
     BYTES_MAX.load(Relaxed) / 4
 }
 
-/// Returns whether this process has ever had a file that must be paged in.
+/// Returns whether this process has ever had a file whose chunks must be read on demand.
 pub(super) fn is_paging() -> bool {
     IS_PAGING.load(SeqCst)
 }
@@ -110,14 +112,14 @@ impl Origin {
 
 /// A file whose content the cache provides at fixed addresses.
 pub(super) struct CachedFile {
-    /// The addresses, in full chunks. It is `None` only while the file is dropped.
+    /// The address range, rounded up to whole chunks. It is `None` only while this value is being dropped.
     map: Option<MmapMut>,
     bytes: usize,
 }
 
 impl CachedFile {
-    /// Enters a file into the cache. `copy` is a buffer of full chunks with its whole content. Without
-    /// one, the file is paged in.
+    /// Adds a file to the cache. `copy` is a buffer with the file's whole content, rounded up to whole chunks. Without
+    /// a copy, the file's chunks are read on demand.
     pub(super) fn new(origin: Origin, copy: Option<MmapMut>) -> io::Result<Self> {
         if CACHE.get().is_none() {
             // If another thread has created the cache meanwhile, that cache is used.
@@ -207,8 +209,8 @@ struct Cache {
     /// The queue never exceeds its capacity, so it never allocates.
     chunks: VecDeque<(usize, usize)>,
     spares: Vec<MmapMut>,
-    /// The cache's share of the process's limit on mappings. A file takes one mapping, and a chunk
-    /// up to two.
+    /// The number of memory mappings that the cache may use, out of the process's limit. A file takes one mapping, and
+    /// a chunk up to two.
     mappings_max: usize,
 }
 
@@ -247,7 +249,7 @@ impl Cache {
         self.copy_bytes + self.chunks.len() * CHUNK_BYTES + spare
     }
 
-    /// Reserves addresses for a file of which nothing is resident.
+    /// Reserves an address range for a file, with none of the file's content in memory.
     fn reserve(&self, bytes: usize) -> io::Result<MmapMut> {
         begin_paging();
         let length = (bytes / CHUNK_BYTES + 1) * CHUNK_BYTES;
@@ -272,7 +274,7 @@ impl Cache {
         }
     }
 
-    /// Stops counting a file's memory, and returns whether it was a whole copy.
+    /// Removes a file's memory from the cache's accounting. Returns whether the cache held a whole copy of the file.
     fn forget_residents(&mut self, start: usize) -> bool {
         let Some(entry) = self.files.get_mut(&start) else {
             return false;
@@ -294,7 +296,7 @@ impl Cache {
         self.evict(start, 0, chunks.unwrap_or(0));
     }
 
-    /// Returns false if no chunk was paged in.
+    /// Evicts the oldest chunk that was read on demand. Returns false if there is no such chunk.
     fn evict_oldest_chunk(&mut self) -> bool {
         let oldest = self.chunks.pop_front();
         oldest
@@ -324,7 +326,7 @@ impl Cache {
         }
     }
 
-    /// Moves a chunk to its address, unless another thread was faster.
+    /// Moves a chunk to its address, unless another thread has already loaded that chunk.
     fn insert(&mut self, start: usize, chunk: usize, memory: Memory) -> Option<()> {
         if self.files.get(&start)?.is_resident[chunk] {
             return Some(());
@@ -375,8 +377,8 @@ impl Drop for Memory {
     }
 }
 
-/// Pages in the chunk at an address for the signal handler. Returns `None` if the address belongs to no
-/// file of the cache, or if the process has no memory for the chunk.
+/// Loads the chunk that contains this address, on behalf of the signal handler. Returns `None` if the address belongs
+/// to no file of the cache, or if the process has no memory for the chunk.
 pub(super) fn page_in(address: usize) -> Option<()> {
     let (start, chunk, origin) = {
         let cache = cache()?;
@@ -385,8 +387,8 @@ pub(super) fn page_in(address: usize) -> Option<()> {
         if *entry.is_resident.get(chunk)? {
             return Some(());
         }
-        // The handler never drops the last reference, because the file that this thread is reading
-        // holds one.
+        // Another reference exists while this thread is reading the file, so the signal handler never drops the last
+        // one.
         (start, chunk, Arc::clone(&entry.origin))
     };
     let mut memory = Memory::new()?;

@@ -1,8 +1,8 @@
-//! The copy of a file that grows while the file is written or read, and then enters the
+//! A draft: the in-memory copy of a file, which grows while the file is written or read. The finished copy enters the
 //! [cache](super::cache).
 //!
-//! The copy is in anonymous memory that is aligned for direct I/O. Of a file that is too large for the
-//! cache, only the checksums are kept.
+//! The copy is in anonymous memory that is aligned for direct I/O. If a file is too large for the cache, only its
+//! checksums are kept.
 #![expect(unsafe_code, reason = "resizing a mapping has no safe form")]
 
 use std::io;
@@ -21,10 +21,10 @@ const READ_BYTES: usize = 4 * CHUNK_BYTES;
 /// The part of a file's content that has been written or read so far.
 pub(crate) struct Draft {
     buffer: MmapMut,
-    /// The number of bytes in the buffer, and the number of those that have their checksums.
+    /// The number of bytes in the buffer. The next field is the number of those bytes that have been checksummed.
     filled: usize,
     summed: usize,
-    /// The number of the file's first bytes that were dropped from the buffer.
+    /// The number of bytes at the start of the file that have been dropped from the buffer.
     dropped: usize,
     checksums: Vec<u32>,
 }
@@ -73,8 +73,8 @@ impl Draft {
         }
     }
 
-    /// Appends the parts of a piece, and returns the chunks that it has completed. The last piece
-    /// completes the last chunk, however short that is.
+    /// Appends the next piece of the file, given as slices, and returns the chunks that are now complete. After the
+    /// last piece, the final chunk counts as complete even if it is short.
     pub(crate) fn append(
         &mut self,
         parts: &[impl AsRef<[u8]>],
@@ -121,7 +121,7 @@ impl Draft {
     fn grow(&mut self, capacity: usize) -> io::Result<()> {
         if self.buffer.len() < HUGE_PAGE_BYTES && capacity >= HUGE_PAGE_BYTES {
             let mut large = cache::take_spare().map_or_else(|| MmapMut::map_anon(capacity), Ok)?;
-            // Without huge pages, the buffer is only slower.
+            // Ignore errors: without huge pages the buffer is slower, but still works.
             let _ = large.advise(Advice::HugePage);
             large[..self.filled].copy_from_slice(&self.buffer[..self.filled]);
             self.buffer = large;

@@ -1,6 +1,7 @@
 //! The SIGBUS handler, and the rules by which it shares that signal with the host program.
 //!
-//! A process has one handler per signal, and paging in an evicted or encrypted file depends on ours.
+//! A process has one handler per signal, and reading an evicted or encrypted file depends on Quorate's handler being
+//! that one.
 //!
 //! - Our handler must run first. If the program installs its own, [`keep`] installs ours again, and
 //!   ours passes on every fault that is not in one of our mappings.
@@ -24,7 +25,8 @@ use super::cache;
 
 type Handler = extern "C" fn(c_int, *mut siginfo_t, *mut c_void);
 
-/// The number of different handlers that ours can displace. Any further one takes the last slot.
+/// The number of different foreign handlers that our handler can replace and remember. Beyond that number, handlers
+/// share the last slot.
 const SLOTS: usize = 8;
 /// The flags of a slot, which are stored in the bits above its handler's address.
 const IS_USED: u64 = 1 << 63;
@@ -50,8 +52,8 @@ thread_local! {
 /// Reinstalls our SIGBUS handler if the host program has replaced it. The check costs one system
 /// call, and is skipped in a process that has never had to page in a file.
 ///
-/// Call it before work that may read such a file, and periodically from a thread that reads
-/// none: a thread that faults under a foreign handler repeats the fault until ours is back.
+/// Call it before work that may read a mapped file. Also call it periodically from a thread that reads no mapped file,
+/// because a thread that faults under a foreign handler repeats the fault until our handler is reinstalled.
 pub fn keep() {
     if cache::is_paging() {
         install();
@@ -65,7 +67,7 @@ pub(super) fn install() {
         let is_found = |entry: &Handler| *entry as usize == found.sa_sigaction;
         let slot = match ENTRIES.iter().position(is_found) {
             Some(_) if found.sa_flags & SA_SIGINFO != 0 => return,
-            // The program has restored our handler without its flags, as `signal` does.
+            // The host program has restored our handler but dropped its flags, as the C function `signal` does.
             Some(slot) => slot,
             None => remember(&found),
         };
@@ -76,7 +78,7 @@ pub(super) fn install() {
         if replaced.sa_sigaction == found.sa_sigaction {
             return;
         }
-        // Another thread has installed a handler since the first call. Put it back and start again.
+        // Another thread has installed a handler since the first call. Restore that handler and start again.
         exchange(SIGBUS, Some(&replaced));
         found = replaced;
     }
@@ -87,7 +89,7 @@ fn remember(displaced: &libc::sigaction) -> usize {
     let takes_info = u64::from(displaced.sa_flags & SA_SIGINFO != 0) * TAKES_INFO;
     let is_one_shot = u64::from(displaced.sa_flags & SA_RESETHAND != 0) * IS_ONE_SHOT;
     let value = displaced.sa_sigaction as u64 | takes_info | is_one_shot | IS_USED;
-    // A handler that is installed again keeps its slot, and counts as not yet called.
+    // If the same handler is installed again, it keeps its slot and counts as not yet called.
     let fits = |there: u64| (there == 0 || there & !WAS_CALLED == value).then_some(value);
     let takes = |slot: &AtomicU64| slot.try_update(SeqCst, SeqCst, fits).is_ok();
     DISPLACED.iter().position(takes).unwrap_or_else(|| {
@@ -118,7 +120,7 @@ fn action(handler: usize, flags: c_int) -> libc::sigaction {
     action
 }
 
-/// Returns a signal's action, and replaces it by `new`. If the system refuses, the result is the
+/// Returns a signal's current action, and replaces it by `new` if that is given. If the system call fails, returns the
 /// default action.
 fn exchange(signal: c_int, new: Option<&libc::sigaction>) -> libc::sigaction {
     let mut old = action(libc::SIG_DFL, 0);
@@ -148,13 +150,13 @@ fn handle(slot: usize, info: *mut siginfo_t, context: *mut c_void) {
     }
 }
 
-/// Gives a signal that is not ours to the displaced handler.
+/// Passes a signal that does not concern our mappings to the handler that ours has replaced.
 fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut c_void) {
     let displaced = slot.load(SeqCst);
     let handler = (displaced & !FLAGS) as usize;
-    // A SIGBUS that was sent explicitly is not passed to a crash reporter such as Rust's, which we
-    // recognise because it also handles SIGSEGV. The reporter would end the process, or restore the
-    // default action while other threads are paging.
+    // Do not pass an explicitly sent SIGBUS to a crash reporter such as Rust's. We recognise a reporter by the fact
+    // that it also handles SIGSEGV. It would end the process, or restore the default action while other threads still
+    // depend on our handler.
     if !is_fault && exchange(libc::SIGSEGV, None).sa_sigaction == handler {
         return;
     }

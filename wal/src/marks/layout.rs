@@ -15,8 +15,8 @@ pub(super) const WATERMARK_BYTES: usize = 64;
 pub(super) const LOG_AT: usize = 64;
 pub(super) const PEERS_AT: usize = 4096;
 pub(super) const GROUPS_AT: usize = 12_288;
-/// The number of other nodes' reports about their logs that are stored before the watermarks of the
-/// groups.
+/// The number of peer watermarks that fit before the groups' watermarks in the file. A peer watermark holds what
+/// another node reported about its log.
 pub(crate) const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / WATERMARK_BYTES;
 pub(super) const MAGIC: [u8; 8] = *b"QMRK\x01\0\0\0";
 
@@ -76,8 +76,8 @@ pub(super) fn signed(mut bytes: [u8; WATERMARK_BYTES]) -> [u8; WATERMARK_BYTES] 
     bytes
 }
 
-/// Inverts the checksum. This distinguishes a peer's report that is stored after the groups' watermarks
-/// from a group's watermark.
+/// Inverts the checksum. Peer watermarks that are stored after the groups' watermarks have inverted checksums, so that
+/// they cannot be mistaken for a group's watermark.
 pub(super) fn inverted(mut bytes: [u8; WATERMARK_BYTES]) -> [u8; WATERMARK_BYTES] {
     bytes[..4].iter_mut().for_each(|byte| *byte = !*byte);
     bytes

@@ -1,4 +1,4 @@
-//! Watermarks outlive the process that made them, and damaged ones are ignored.
+//! Tests that watermarks survive the process that stored them, and that damaged watermarks are ignored.
 
 use crate::device::Device;
 use crate::device::memory::MemoryDisk;

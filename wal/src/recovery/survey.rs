@@ -2,9 +2,9 @@
 //! free.
 //!
 //! - A file without a readable header is identified by its first valid block.
-//! - If two files hold the same segment, the file of the later incarnation (opening of the log) wins,
-//!   because the other was discarded. Within one incarnation, the file with a valid header wins,
-//!   because the other holds a misdirected block.
+//! - If two files hold the same segment, the file of the later incarnation (opening of the log) wins, because recovery
+//!   has discarded the earlier file's content. Within one incarnation, the file with a valid header wins, because the
+//!   other holds a misdirected block.
 
 use std::collections::BTreeMap;
 
@@ -154,8 +154,8 @@ pub(crate) fn survey<D: Source>(
     })
 }
 
-/// Finds incarnations whose first block lies beyond a segment's end, as recorded in the next segment's
-/// header.
+/// Finds incarnations (openings of the log) that began to write in a segment beyond the end that the next segment's
+/// header records for it.
 ///
 /// If the first write of a segment is torn, the next incarnation continues in the rest of the
 /// previous segment. The header of the torn segment must not hide those blocks.
@@ -214,8 +214,8 @@ fn choose(
 enum FileContent {
     Segment(Box<Candidate>),
     Blank,
-    /// The file holds data but no segment. `is_large` is true if there is more data than a torn
-    /// first write of an empty block can leave.
+    /// The file holds data but no segment. `is_large` is true if there is too much data for the file to be merely the
+    /// torn first write of an empty block.
     Garbage {
         is_large: bool,
     },
@@ -279,8 +279,10 @@ fn look<D: Source>(
     Ok(salvage(window, slot, None, options))
 }
 
-/// Detects a recycled file whose first write was lost, so that it still has the header of an older
-/// segment. Returns the first block of a newer segment that declares the older one unneeded.
+/// Detects a recycled file that still has the header of an older segment, because the newer segment's first write was
+/// lost.
+///
+/// Returns the first block of the newer segment that declares the older segment unneeded.
 ///
 /// The newer segment's second write starts within the length of one block, so only that range is
 /// searched.
@@ -310,10 +312,9 @@ fn used_again<D: Source>(
 
 /// Searches for valid blocks in a file whose header is invalid.
 ///
-/// If there are blocks of several segments, the highest segment wins: the others stem from an earlier
-/// use of the file or from misdirected writes. If the file starts with another file's header, `foreign`
-/// is the segment that this header names. The block written with that header counts only if the file
-/// holds nothing else.
+/// If there are blocks of several segments, the highest segment wins: the others stem from an earlier use of the file
+/// or from misdirected writes. If the file starts with another file's header, `foreign` is the segment that this header
+/// names. The block that was written together with that foreign header counts only if the file holds no other block.
 fn salvage<D: Source>(
     window: &mut Window<'_, D>,
     slot: u32,

@@ -24,7 +24,7 @@ const FIRST_BLOCK_AT: u64 = SEGMENT_HEADER_BYTES as u64;
 /// The number of LSNs that are skipped after a loss of an unknown number of records.
 const LOST_LSNS: u64 = 1 << 20;
 
-/// The number of records at which the 16-bit counts by kind may wrap around and become useless.
+/// The 16-bit counts of records by kind may wrap around, and so become useless, once this many records are lost.
 const COUNTED_RECORDS_MAX: u64 = u16::MAX as u64;
 
 /// The state of the walk, and the results that it has collected.
@@ -135,9 +135,9 @@ impl<D: Source> Walk<'_, D> {
         let (slot, segment, offset) = (candidate.slot, candidate.segment, offset as u32);
         let tail = self.space.used.back();
         if segment < self.live {
-            // A block in the truncated tail declared this segment unneeded, and a later recovery may
-            // see that block again and skip the segment. So the log continues with segment `live`, the
-            // oldest one that the block declares as needed.
+            // A block in the truncated tail declared this segment unneeded. A later recovery may see that block again
+            // and skip the segment. So continue with segment `live`, the oldest segment that the block declares as
+            // needed.
             self.space.used.clear();
             self.index = Index::default();
             return BlockLocation {
@@ -233,8 +233,8 @@ impl<D: Source> Walk<'_, D> {
     fn joins(&self, candidate: &Candidate, next: &Candidate) -> bool {
         let is_adjacent =
             next.segment == candidate.segment + 1 && next.first_block == self.expected;
-        // The header and the first block are one write, so without a valid header the block counts
-        // as a hole.
+        // The segment header and the first block are one write, so if the header is invalid, the block counts as a
+        // hole.
         let chains = |header: SegmentHeader| self.chains(header.previous_crc.get());
         is_adjacent && next.incarnation >= self.incarnation && next.header.is_some_and(chains)
     }
@@ -258,8 +258,8 @@ impl<D: Source> Walk<'_, D> {
             && self.chains(header.previous_crc.get())
     }
 
-    /// Decides whether a hole is a torn tail or damage, and handles it. `torn` is the block's
-    /// header if that is readable.
+    /// Decides whether a hole is a torn tail or damage, and handles it. `torn` is the block's header if the header is
+    /// readable.
     fn hole(&mut self, nth: usize, offset: u64, torn: Option<BlockHeader>) -> NextBlock {
         let behind = offset + torn.map_or(PAGE, |header| header.block_bytes() as u64);
         let ahead = self.look_ahead(nth, behind);
@@ -311,7 +311,7 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// Reports everything between two positions as damaged, and enters the segments on the way.
+    /// Reports everything between two positions as damaged, and registers the segments in between as in use.
     fn skip(&mut self, nth: usize, offset: u64, next: WalkPosition) {
         for skipped in nth..=next.0 {
             let candidate = self.segments[skipped];
@@ -407,8 +407,8 @@ impl<D: Source> Walk<'_, D> {
     /// prove that no record is missing, or if they belong to an older incarnation.
     fn marked(&self) -> u64 {
         let newest = self.origins.newest();
-        // After a power failure, even a missing empty block matters, because records beyond the
-        // watermark may have followed it.
+        // After a power failure the watermark may be outdated. Even a missing empty block then matters, because records
+        // may have followed it.
         let may_miss =
             |watermark: &LogWatermark| watermark.next_lsn > self.next_lsn || !self.has_seen_all;
         let knows_more =
@@ -471,9 +471,10 @@ impl<D: Source> Walk<'_, D> {
             .push_back(Segment::new(candidate.segment, candidate.slot));
     }
 
-    /// Finds the first needed segment, and reports missing segments before it. A file that was
-    /// waiting to be recycled still looks like a segment, so in case of doubt the `live` field of
-    /// every block is read.
+    /// Finds the first needed segment, and reports missing segments before it.
+    ///
+    /// A file that was waiting to be recycled still looks like a segment. In case of doubt, this function reads the
+    /// `live` field (the oldest needed segment) of every block.
     pub(crate) fn find_front(&mut self) {
         let Some(first) = self.segments.first().copied() else {
             return;
@@ -651,8 +652,8 @@ impl<D: Source> Walk<'_, D> {
         else {
             return false;
         };
-        // If the files stem from different times, the neighbouring blocks may leave no space for a
-        // block between them, so there is nothing to recover.
+        // If the files were copied at different times, the neighbouring blocks may leave no space for a block between
+        // them. There is then nothing to recover.
         let bytes = end.saturating_sub(offset) as usize;
         if bytes < BLOCK_HEADER_BYTES {
             return false;
@@ -714,8 +715,8 @@ impl<D: Source> Walk<'_, D> {
         });
     }
 
-    /// Reports a possible loss if there are more missing files than missing segments. A missing file
-    /// that no missing segment accounts for may have been free, or may have held the end of the log.
+    /// Reports a possible loss if there are more missing files than missing segments. Each surplus missing file may
+    /// have been free, but it may also have held the end of the log.
     pub(crate) fn judge_missing_files(&mut self, files: usize) {
         if self.has_seen_all && self.marked() < self.expected {
             // The watermarks prove that the end of the log is intact.

@@ -1,8 +1,8 @@
 //! The read-ahead buffer of recovery, which reads segment files in large pieces with several reads
 //! in flight.
 //!
-//! - Pieces are read sequentially within a file, and from file to file in the requested order.
-//! - A view that spans pieces is copied to a separate buffer, so that nothing is read twice.
+//! - The pieces of a file are read sequentially, and the files are read in the requested order.
+//! - A requested range that spans pieces is copied to a separate buffer, so that nothing is read twice.
 //! - The buffers are small in total, so that they stay in the processor's cache. Disks also read
 //!   faster into recently used memory.
 //! - An unreadable page is replaced by filler bytes, and reading continues after it.
@@ -176,7 +176,7 @@ impl<'a, D: Source> Window<'a, D> {
         self.front.begins_with(slot, offset) && self.join(slot, offset, bytes)
     }
 
-    /// Assembles a view that starts in the current piece and continues in the following pieces.
+    /// Assembles a requested range that starts in the current piece and continues in the following pieces.
     fn join(&mut self, slot: u32, offset: u64, bytes: usize) -> bool {
         if self.joint.buffer.len() < bytes {
             self.joint = Piece::new(bytes);
@@ -281,7 +281,7 @@ impl<'a, D: Source> Window<'a, D> {
     fn load(&mut self, slot: u32, offset: u64, bytes: usize) {
         self.finish();
         let most = (self.segment_bytes - offset) as usize;
-        // The first pass needs only the start of each file, so no full piece is read.
+        // The first pass of recovery needs only the start of each file, so it does not read a full piece.
         let is_glance = self.order.is_empty() && offset == 0;
         let least = if is_glance {
             bytes
