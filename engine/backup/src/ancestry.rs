@@ -1,9 +1,8 @@
 //! Lets a group that was split off another share its parent's files of old history: the chapters, which
 //! hold past transfers, and the volumes, which index them.
 //!
-//! The store has each of those files once, under the name of the group that wrote it. The rest of this
-//! crate names them as if they belonged to the group that inherited them, and this module translates
-//! the names.
+//! The store has each of those files once, under the name of the group that wrote it. The rest of this crate names the
+//! files as if they belonged to the group that inherited them, and this module translates the names.
 
 use cold::kinds::Kind;
 use cold::store::{Listed, StoreError, Task};
@@ -55,8 +54,8 @@ impl Store {
             .extend(splits.iter().map(|split| (split.child, *split)));
     }
 
-    /// Stores an object for each split, whose name describes the split. This serves readers that cannot
-    /// read a restore point.
+    /// Stores one object for each split, and describes the split in the object's name. These objects serve readers that
+    /// cannot read a restore point.
     pub(crate) async fn record_splits(&self, splits: &[Split]) -> Result<(), ObjectError> {
         let name = |it: &Split| {
             format!(
@@ -131,8 +130,8 @@ impl Store {
             .collect()
     }
 
-    /// Returns whether the object `name` may have the same content as the object `earlier`: both have
-    /// the same file number, and the group of `name` was split off another.
+    /// Returns whether the object `name` may have the same content as the object `earlier`: both have the same file
+    /// number, and the group of `name` was created by a split.
     pub(crate) fn may_repeat(&self, name: &str, earlier: &str) -> bool {
         file_in(name) == file_in(earlier)
             && group_in(name).is_some_and(|(group, _)| !self.lineage(group).is_empty())
@@ -169,8 +168,8 @@ impl Store {
                 let (mut listed, has_more) = self
                     .list_stored(&in_group(prefix, maker), &in_group(&after, maker))
                     .await?;
-                // The merged page must have no gaps, so it ends at the lowest last name among the
-                // listings that have further pages.
+                // The merged page must have no gaps. So it ends where the first of the listings that have further pages
+                // ends.
                 let is_past = |file| {
                     split.is_some_and(|split| (split.first_chapter..INDEX_FILES).contains(&file))
                 };

@@ -1,11 +1,12 @@
-//! The catalog, which finds the objects that restore a time, and the periods that can be restored.
+//! The catalog of a backup. It finds the objects that are needed to restore a given time, and lists the periods that
+//! can be restored.
 //!
 //! - It never writes to the store.
 //! - It does not rely on the order in which objects arrive, because a bucket may be the replica of
 //!   another. A *route*, which is the list of objects that a restore reads, has only objects that
 //!   the store lists. The catalog reads restore points, stored snapshots and manifests. Only the
 //!   restore reads blocks and segments, and it passes the damaged ones to [`route_avoiding`].
-//! - A lost restore point is passed over for the next one, and a lost stored snapshot for an older one.
+//! - If a restore point is lost, the catalog uses the next one. If a stored snapshot is lost, it uses an older one.
 //! - The catalog does not check the chapters (files of past transfers) of the old history, because
 //!   their number has no bound. Verifications and replays check them, and pass the lost ones to
 //!   [`route_avoiding`] too.
@@ -39,7 +40,7 @@ use crate::runner::{InOrder, Store};
 /// The number of groups that are looked at concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// The number of incomplete restore points after which the newest complete one is found by bisection.
+/// The number of incomplete restore points that are tried one by one. After that, the search bisects.
 const NEWEST_TRIED: usize = 8;
 
 /// The objects from which one time is restored.
@@ -55,7 +56,7 @@ pub struct Route {
     /// The missing or damaged objects that the route avoids, for example by starting from an older
     /// snapshot.
     pub passed_over: Vec<ObjectError>,
-    /// The store's identity, unless an earlier release has founded the store or the object is lost.
+    /// The store's identity. It is `None` if an earlier release created the store, or if the identity's object is lost.
     pub identity: Option<Identity>,
     /// The time of the newest restore point that the search has seen, which may not be restorable.
     pub(crate) newest_restore_point: u64,
@@ -73,13 +74,13 @@ pub struct GroupRoute {
     /// The segments that hold all entries after the base up to the barrier, in order. The first and
     /// the last may hold further entries.
     pub segments: Vec<Segment>,
-    /// If the group was split off another and has no base snapshot, this holds the split, and the route
-    /// that restores the parent up to the split.
+    /// The split that created this group, and the route that restores the parent group up to that split. It is set only
+    /// if the group has no base snapshot.
     pub(crate) origin: Option<Box<(Split, GroupRoute)>>,
 }
 
-/// Returns the route to the time `at`, or to the newest restore point whose objects are all in the
-/// store. [`Route::check_newest`] tells whether that is as far as the backup went.
+/// Returns the route to the time `at`, or to the newest restore point whose objects are all in the store.
+/// [`Route::check_newest`] tells whether the backup had even newer restore points.
 ///
 /// # Errors
 /// Fails if that time cannot be restored, or if the store or the key provider fails.
@@ -87,9 +88,8 @@ pub async fn route(store: &Store, at: Option<u64>) -> Result<Route, RouteError> 
     route_avoiding(store, at, &BTreeSet::new()).await
 }
 
-/// Returns a route like [`route`], which uses none of the objects with the names in `lost`. A lost
-/// chapter rules out every stored snapshot that includes the chapter, even if only as part of its old
-/// history.
+/// Like [`route`], but avoids the objects that `lost` names. A lost chapter rules out every stored snapshot that
+/// includes the chapter, even if only as part of its old history.
 ///
 /// # Errors
 /// Fails like [`route`]. The nearest time that the error suggests can also be restored without the
@@ -141,7 +141,7 @@ pub(crate) fn check_cluster(
     })
 }
 
-/// Reads a restore point, which counts as damaged if it is another cluster's.
+/// Reads a restore point. A restore point that another cluster wrote counts as damaged.
 pub(crate) async fn own_restore_point(
     store: &Store,
     identity: Option<Identity>,
@@ -156,7 +156,7 @@ pub(crate) async fn own_restore_point(
     .map(|()| restore_point)
 }
 
-/// One search of the store, which remembers the objects that it has looked at.
+/// The state of one search of the store. It caches what the search has learned about objects.
 struct Survey<'a> {
     store: &'a Store,
     lost: &'a BTreeSet<String>,

@@ -16,7 +16,7 @@ const SECOND: u64 = 1_000_000_000;
 const READ_EVERY_NS: u64 = 1_800 * SECOND;
 /// The seconds by which a reading may lag, because stores report whole seconds and requests take time.
 const LAG_MAX: u64 = 2;
-/// The seconds by which the store's clock may gain between two readings without having jumped.
+/// The most seconds by which the store's clock may run ahead between two readings. A larger gain counts as a jump.
 const GAIN_MAX: u64 = 60;
 /// The number of attempts to read the clock, if the probe object keeps vanishing.
 const PROBES_MAX: u32 = 3;
@@ -67,7 +67,8 @@ impl Store {
         jumped_at.is_some_and(|at| self.now().saturating_sub(at) / SECOND < seconds)
     }
 
-    /// Reads the store's clock, unless the last reading still holds. This writes into the store.
+    /// Reads the store's clock, unless the last reading is still valid. Reading the clock writes a probe object to the
+    /// store.
     pub(crate) async fn read_clock(&self) -> Result<(), ObjectError> {
         if (self.reading.get()).is_some_and(|last| last.holds(self.now(), self.wall())) {
             return Ok(());

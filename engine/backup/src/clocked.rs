@@ -1,5 +1,5 @@
-//! Gives a state machine the clock and the [barriers](machine::barriers) that a backup needs. Every state
-//! machine but the built-in ledger, which has its own, runs within [`Clocked`].
+//! Gives a state machine the clock and the [barriers](machine::barriers) that a backup needs. [`Clocked`] wraps every
+//! state machine except the built-in ledger, which provides both itself.
 //!
 //! - From format level 7 on, every command gets a later time than the one before it, whatever the leaders'
 //!   clocks do. A time thus names one position in the log.
@@ -53,7 +53,7 @@ pub struct Clocked {
     /// The time to write at the start of the snapshot in progress. It becomes `None` once the first
     /// piece has been produced.
     unwritten_head: Option<u64>,
-    /// The first bytes of the snapshot that is being restored, for as long as they may belong to the
+    /// The first bytes of the snapshot that is being restored. They are buffered while they may still be part of the
     /// header that holds the clock.
     received_head: Option<Vec<u8>>,
 }
@@ -82,7 +82,7 @@ impl Request {
 }
 
 impl Clocked {
-    /// Returns the time of the next command, whose leader's clock has shown `time`.
+    /// Returns the timestamp of the next command, given that the leader's clock showed `time`.
     pub(crate) fn timestamp(&self, time: u64) -> u64 {
         time.max(self.clock.saturating_add(1))
     }
@@ -92,7 +92,7 @@ impl Clocked {
         self.clock = self.clock.max(time);
     }
 
-    /// Returns the format level. A state that was just restored knows it only from its clock.
+    /// Returns the format level. Right after a restore, the level can only be inferred from the clock's value.
     fn level(&self) -> u8 {
         let of_clock = if self.clock > 0 { LEVEL } else { 0 };
         self.inner.hooks().health.level().max(of_clock)

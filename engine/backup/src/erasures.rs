@@ -1,7 +1,9 @@
-//! The store's lists of erased attachments, which keep a restore to an earlier time from bringing one back.
+//! The store's lists of erased attachments. They keep a restore to an earlier time from bringing an erased attachment
+//! back.
 //!
-//! - A restore point is stored only after all erasures up to its barriers are.
-//! - An object's name begins with the time of its newest erasure, so a restore reads only those after its own time.
+//! - A restore point is stored only after all erasures up to its barriers have been stored.
+//! - A list's name begins with the time of its newest erasure, so a restore reads only the lists that are newer than
+//!   the restored time.
 //! - The lists may overlap, because every new maker of restore points stores all erasures again.
 
 use std::collections::BTreeMap;
@@ -20,7 +22,7 @@ const ERASURES: &str = Kind::Erasures.row().place;
 /// The most erasures in one object.
 pub(crate) const ERASURES_MAX: usize = 1 << 16;
 
-/// The number of names that one list can have.
+/// The number of alternative names under which one list can be stored.
 const COPIES_MAX: u8 = 16;
 
 /// The number of objects that are read concurrently.

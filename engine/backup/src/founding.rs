@@ -1,9 +1,9 @@
 //! Writes the log with which a core of a restored cluster starts.
 //!
-//! The log has no entries. Each group's hard state names the restored snapshot as its base, so a node
-//! that loses this snapshot knows that it has lost data, and does not act as an empty founding member.
-//! The watermarks, which record how far the log was durable, are those of a newly formatted node. At
-//! its first start, such a node asks its peers whether they knew it with an earlier disk.
+//! The log has no entries. Each group's hard state names the restored snapshot as its base, so a node that loses this
+//! snapshot knows that it has lost data, and does not act as an empty founding member. The watermarks, which record how
+//! far the log was durable, are those of a newly formatted node. So at its first start the node asks its peers whether
+//! it was a member before, with another disk.
 
 use raft::config::Damage;
 use raft::effects::HardState;

@@ -17,8 +17,7 @@ use crate::identity::{Expectation, Found, Verdict};
 use crate::ownership::{ClaimError, has_owner};
 use crate::runner::{Procedure, Runner};
 
-/// The nanoseconds for which a successful identity check allows writes. The next constant is the same
-/// for deletions.
+/// The nanoseconds for which a successful identity check allows writes. The next constant is the limit for deletions.
 const WRITE_LEASE_NS: u64 = 10_000_000_000;
 const DELETE_LEASE_NS: u64 = 1_000_000_000;
 
@@ -34,7 +33,7 @@ struct SharedStore<S> {
     traffic: Traffic,
 }
 
-/// The requests that have passed a guard, and the bytes of the objects in them and in their answers.
+/// Counts of the requests that have passed a guard, and of the object bytes in those requests and their answers.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Traffic {
     pub(crate) requests: u64,
@@ -83,7 +82,7 @@ impl<S: ObjectStore> ObjectStore for SharedStore<S> {
     }
 }
 
-/// An object store that takes requests only while it is the expected one.
+/// A wrapper that passes requests to an object store only while that store is the expected one.
 pub struct Guard<S> {
     runner: Runner<SharedStore<S>>,
     expectation: Expectation,
@@ -170,7 +169,7 @@ impl<S: ObjectStore> Guard<S> {
         self.runner.objects().traffic
     }
 
-    /// Returns whether the guard has queued answers, for which the store will not wake the owner.
+    /// Returns whether the guard has queued answers. The store does not wake the guard's owner for those answers.
     pub(crate) fn has_answers(&mut self) -> bool {
         !self.runner.objects().ended.is_empty()
     }

@@ -1,10 +1,9 @@
 //! The identity of an object store, which says whose data it holds (docs/internals/formats-cold.md). It
 //! names a cluster and its *timeline*, which changes when the cluster is formatted again or restored.
 //!
-//! The object `owner` has only the cluster's number, which stays the same if the cluster is formatted
-//! again. From format level 6 on, the object `identity` adds the timeline's id, called its *origin*,
-//! and a number for the store itself. The leader of group 0 creates that object after verifying that
-//! the stored log is its own.
+//! The object `owner` has only the cluster's number, which stays the same if the cluster is formatted again. From
+//! format level 6 on, the object `identity` adds the timeline's id, called its *origin*, and a number for the store
+//! itself. The leader of group 0 creates `identity` after verifying that the stored log matches the leader's log.
 //!
 //! A node remembers which store it has found at an address. If `owner`, `identity` and the log later
 //! vanish from there, the node assumes an unmounted network share or an emptied bucket, and does not
@@ -90,7 +89,7 @@ pub async fn read(store: &Store) -> Result<Option<Identity>, ObjectError> {
     ownership::read_line(store, IDENTITY, Identity::parse).await
 }
 
-/// The kinds of stores that a cluster may use.
+/// The state in which a cluster may find a store that it is allowed to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Found {
     /// The store has no owner.
@@ -110,7 +109,7 @@ struct Knowledge {
     cluster: Option<u64>,
     node_founding: NodeFounding,
     origin: Option<u64>,
-    /// True while this node leads group 0, and has found the stored log to be its own.
+    /// True while this node leads group 0, and has verified that the stored log matches its own log.
     is_surveyed: bool,
     /// The most advanced state (empty, owned or identified) in which this node has ever found the store
     /// at this address.
@@ -128,9 +127,10 @@ struct Knowledge {
 pub struct Expectation(Arc<Mutex<Knowledge>>);
 
 impl Expectation {
-    /// Creates a node's expectation. `remembered` is what the node has found at the store's address
-    /// before. A new node does not begin a cluster until it has checked that the store has no
-    /// backup of one with the same number.
+    /// Creates a node's expectation. `remembered` is what the node has found at the store's address before.
+    ///
+    /// A new node starts a cluster only after it has checked that the store holds no backup with the same cluster
+    /// number.
     #[must_use]
     pub fn new(cluster: u64, remembered: Found, node_founding: NodeFounding) -> Self {
         if node_founding.id() == 0 {
@@ -164,8 +164,8 @@ impl Expectation {
         self.known().cluster = Some(cluster);
     }
 
-    /// Records the origin of group 0's timeline, and whether this node leads group 0 and has verified
-    /// that the stored log is its own. Returns true if the store must be checked again.
+    /// Records the origin of group 0's timeline, and whether this node leads group 0 and has verified that the stored
+    /// log matches its own log. Returns true if the store must be checked again.
     pub(crate) fn set_timeline(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
         let mut known = self.known();
         // Group 0 cannot report the id of the cluster's timeline (`origin`) while it installs a
@@ -262,8 +262,8 @@ impl Expectation {
         verdict
     }
 
-    /// Checks whether the store has a backup of a cluster with this number, and passes the result
-    /// to a new node that waits to begin the cluster.
+    /// Checks whether the store has a backup of a cluster with this number, and passes the result to a new node, which
+    /// needs it before it starts the cluster.
     async fn look_for_history(&self, store: &Store) -> Result<(), ObjectError> {
         let node_founding = self.node_founding();
         if node_founding.id() == 0 && node_founding.stored_history() == StoredHistory::Unknown {
@@ -272,8 +272,10 @@ impl Expectation {
         Ok(())
     }
 
-    /// Returns whether this very cluster has used another store before its present one, so that no other cluster
-    /// can depend on it. Returns `None` while the present store has no identity to compare with.
+    /// Returns whether `other` is a store that this same cluster used before its present store. No other cluster can
+    /// then depend on `other`.
+    ///
+    /// Returns `None` while the present store has no identity to compare with.
     ///
     /// # Errors
     /// Fails if that store fails or its identity is damaged.

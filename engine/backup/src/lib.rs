@@ -8,7 +8,7 @@
 //!   segments.
 //! - A restore point ([`moment`]), which says that the store has every group's entries up to a certain time.
 //!
-//! This crate knows no particular state machine. What it needs of one comes in through [`restorable`].
+//! This crate knows no particular state machine. A state machine supplies what the crate needs through [`restorable`].
 //!
 //! The procedures of this crate are `async` functions that do no I/O of their own and read no
 //! clock. A [`runner::Runner`] polls them and passes their requests to an object store, so the

@@ -1,13 +1,13 @@
 //! The restore point maker, which runs on the node that leads group 0.
 //!
-//! Each period it writes a *barrier* to each group that has changed. A barrier is a log entry up to
-//! which the group's leader uploads its log at once. The barriers form a *draft* of a restore point,
-//! which is stored once the store has every group's log up to its barrier. Writing barriers never waits
-//! for the store.
+//! Each period it writes a *barrier* to each group that has changed. A barrier is a log entry that makes the group's
+//! leader upload its log immediately, up to that entry. The barriers form a *draft* of a restore point, which is stored
+//! once the store has every group's log up to its barrier. Writing barriers never waits for the store.
 //!
 //! - A restore point's time comes from the groups' states and never from the maker's clock, so a
 //!   wrong clock cannot put a restore point into the future.
-//! - A maker's restore points have strictly rising times, after those that the store had at its start.
+//! - A maker's restore points have strictly rising times. They are all later than the restore points that the store had
+//!   when the maker started.
 //! - Every barrier of a restore point has been found in the stored log, so a restore point never
 //!   describes a log that has diverged from the stored one.
 //! - Another node can request an immediate restore point by writing a barrier to group 0.
@@ -55,7 +55,7 @@ use crate::retention::{LeapWatch, extend_longest, thin_moments};
 use crate::runner::{Port, Store};
 
 const SECOND: u64 = 1_000_000_000;
-/// The attempts of a request to the store. They are few, so that a failure is reported soon.
+/// The number of attempts for each request to the store. It is small, so that a failure is reported soon.
 const ATTEMPTS: u32 = 3;
 
 /// The connection to the groups' leaders. Reads must be linearizable. The answer is `None` if a
@@ -75,7 +75,8 @@ pub struct Settings {
     /// The nanoseconds between two restore points under a sustained light load. It has no effect unless
     /// it is longer than `every`.
     pub light_every: u64,
-    /// The age in nanoseconds at which the stored snapshot of a changing group is followed by a new one.
+    /// The age in nanoseconds that a group's newest stored snapshot may reach before a new one is due, if the group
+    /// changes.
     pub state_every: u64,
     /// The retention of restore points.
     pub policy: Policy,
@@ -99,7 +100,7 @@ impl Settings {
     }
 }
 
-/// A restore point whose entries the store may still lack.
+/// A planned restore point. It is not published yet, because the store may still lack its log entries.
 struct Draft {
     restore_point: Moment,
     /// For each group, the tag in the barrier's payload, by which the barrier is recognized in the
@@ -123,7 +124,7 @@ struct MakerState<'a> {
     drafts: RefCell<VecDeque<Rc<Draft>>>,
     /// The time of the last restore point that this maker stored, unless it may have become unusable.
     published: Cell<Option<u64>>,
-    /// The store's content for each group, once it has been looked at.
+    /// For each group, a summary of what the store holds. It is `None` until the store has been examined.
     summaries: Vec<Cell<Option<Summary>>>,
     /// For each group, the index of the newest barrier that requested a snapshot.
     snapshots_at: Vec<Cell<u64>>,
@@ -170,8 +171,8 @@ pub async fn make_moments(
     }
 }
 
-/// Makes restore points of the founding groups and of those that `splits` created. When a further split
-/// happens, it returns the new list of all splits.
+/// Makes restore points for the cluster's original groups and for the groups that `splits` created. When a further
+/// split happens, it returns the new list of all splits.
 async fn make_until_split(
     store: &Store,
     groups: Groups,
@@ -256,9 +257,10 @@ async fn tend(shared: &MakerState<'_>) -> Infallible {
     }
 }
 
-/// Applies the retention policy, if the store still has this maker's restore point of the time `own`.
-/// That restore point proves that the store is this cluster's. The cluster's number does not, because a
-/// cluster that is formatted again keeps its number.
+/// Applies the retention policy, if the store still has the restore point that this maker stored with the time `own`.
+/// That restore point proves that the store is this cluster's.
+///
+/// The cluster's number is no such proof, because a cluster that is formatted again keeps its number.
 async fn retain(shared: &MakerState<'_>, own: u64) -> Result<(), ObjectError> {
     let (store, policy) = (&shared.store, shared.settings.policy);
     StoredMoment::get(store, own).await?;

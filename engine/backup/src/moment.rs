@@ -22,8 +22,10 @@ pub(crate) const MAGIC: &[u8; 8] = b"QRTMOMT1";
 /// rkyv archive.
 const MAGIC_WITH_SPLITS: &[u8; 8] = b"QRTMOMT2";
 
-/// The magic number of a restore point that another application than the built-in ledger has made. The
-/// application's version and name follow, and then a restore point with one of the other magic numbers.
+/// The magic number of a restore point of any application except the built-in ledger.
+///
+/// It is followed by the application's version and name, and then by a restore point with one of the other magic
+/// numbers.
 pub(crate) const MAGIC_WITH_LABEL: &[u8; 8] = b"QRTMOMT3";
 
 /// Divides the content of a restore point's object into its application and the rest.
@@ -85,7 +87,7 @@ pub struct Mark {
     pub digest: u128,
 }
 
-/// The statement that the store has everything that is needed to restore a time.
+/// A restore point. It states that the store has everything that is needed to restore a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Moment {
@@ -201,7 +203,8 @@ impl StoredMoment {
         labelled(&self.0).expect("it was validated").0
     }
 
-    /// Returns the number of groups that the cluster had at this time. The time 0 gives the founding ones.
+    /// Returns the number of groups that the cluster had at this time. For the time 0, that is the number with which it
+    /// was formatted.
     #[must_use]
     pub fn groups_at(&self, time: u64) -> u64 {
         (self.marks().len()

@@ -1,5 +1,5 @@
-//! Deliberate bugs (mutants) that the simulator can enable in backup and restore, to prove that its
-//! judges detect them. Without the feature `testing`, `is_planted` is the constant false.
+//! Deliberate bugs (mutants) that the simulator can enable in backup and restore, to prove that its checks detect them.
+//! Without the feature `testing`, `is_planted` is the constant false.
 
 /// A deliberate bug in backup or restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -9,7 +9,8 @@ pub enum Mutant {
     IdleGroupUnconfirmed,
     /// A restore point is published before the store has its entries.
     MomentBeforeItsLog,
-    /// A restore cuts each log by the clock in the entries' heads, and not by the group's time.
+    /// A restore decides where to stop each log by the leader's clock in the entries' headers, and not by the group's
+    /// time.
     CutByEntryClock,
     /// Retention removes the newest stored snapshot before the period that is kept.
     BaseStateRemoved,
@@ -19,7 +20,7 @@ pub enum Mutant {
     /// A restore gives up on a lost chapter file of the old history, although it could be rebuilt from
     /// the log.
     OldChapterNotRebuilt,
-    /// Retention computes the ages of the groups' times and of objects from the node's own clock.
+    /// Retention uses the node's own clock to compute how old restore points and objects are.
     AgesByOwnClock,
 }
 

@@ -29,7 +29,7 @@ pub fn time_of_moment(name: &str) -> Option<u64> {
     (moment(time) == name).then_some(time)
 }
 
-/// Returns the name of the object that records a *leap*: a span that the group's time has skipped.
+/// Returns the name of the object that records a *leap*: a span of time over which the group's clock has jumped.
 pub(crate) fn leap(span: &Range<u64>) -> String {
     format!(
         "{}{:020}-{:020}",
@@ -46,7 +46,7 @@ pub(crate) fn span_of_leap(name: &str) -> Option<Range<u64>> {
     (!span.is_empty() && leap(&span) == name).then_some(span)
 }
 
-/// The position of a stored snapshot in its group's log, which its name contains.
+/// The position of a stored snapshot in its group's log. The snapshot's object name encodes this position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct StateName {
@@ -110,7 +110,7 @@ pub enum Owner {
     Chapter(u64),
 }
 
-/// Returns the prefix of the names of the blocks of the files that index a group's old history.
+/// Returns the name prefix for the blocks of a group's volumes, which are the files that index its old history.
 #[must_use]
 pub fn volumes_of(group: u64) -> String {
     Kind::Volume.prefix(group)

@@ -58,7 +58,7 @@ impl Store {
         self.read_back(name, &pieces, content).await
     }
 
-    /// Returns the start of an object, which [`Self::replace`] takes, and its verified content.
+    /// Returns an object's first bytes and its verified content. [`Self::replace`] needs those first bytes.
     pub(crate) async fn get_with_start(&self, name: &str) -> Result<(Bytes, Vec<u8>), ObjectError> {
         // Read the first bytes before the content. If the object changes between the two reads, its
         // replacement then fails.
@@ -98,7 +98,7 @@ impl Store {
         page.map_err(|error| failure("the listing of old versions", error))
     }
 
-    /// Returns the pieces of the object with this content.
+    /// Encodes this content as an object, and returns the object's bytes in pieces.
     async fn encode(
         &self,
         name: &str,
@@ -129,8 +129,8 @@ impl Store {
         let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
         let mut before = None;
         for _ in 0..READS_BACK_MAX {
-            // Compare the raw bytes first, which is far cheaper than decoding. They can differ for the
-            // same content if another node stored the object first.
+            // Compare the raw bytes first, which is far cheaper than decoding. Equal content can have different raw
+            // bytes if another node stored the object first.
             let stored = self.read_range(name, 0..most).await?;
             if consists_of(&stored, pieces) {
                 return Ok(());
@@ -247,9 +247,10 @@ impl Store {
         (self.port.list_all(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
-    /// Returns those of the `names` with this prefix that the store does not have. It lists only the
-    /// part of the prefix in which these names lie. A listing may be stale, so it sends a request for
-    /// each name that is not listed.
+    /// Returns those of `names` that the store lacks. All of them have this prefix. It lists only the part of the
+    /// prefix in which these names lie.
+    ///
+    /// A listing may be stale, so it sends a request for each name that is not listed.
     ///
     /// # Errors
     /// Fails if the store fails.

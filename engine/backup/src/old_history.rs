@@ -185,7 +185,7 @@ impl PartReader {
         match self.read_highest_copy(block, offset, bytes).await {
             // Read once more, because the damage may have happened in transit.
             Err(ObjectError::Damaged { .. }) => self.read_highest_copy(block, offset, bytes).await,
-            // The file may end exactly with the block before.
+            // The file may end exactly at the end of the previous block.
             Err(ObjectError::Missing(_)) if part > 0 && offset == 0 => Ok(Vec::new()),
             read => read,
         }

@@ -3,9 +3,9 @@
 //! The first cluster that uses a store creates the object `owner`, which has its number. Earlier
 //! versions created no such object, so their stores are recognized by a sealed segment's header.
 //!
-//! Two clusters can have the same number. The store's [`crate::identity`] tells them apart, unless one
-//! cluster runs on a copy of the other's data folders. A node usually knows that of its folder. A cloned
-//! disk looks like its original, so each group's leader also compares its log with the stored one.
+//! Two clusters can have the same number. The store's [`crate::identity`] tells them apart, unless one cluster runs on
+//! a copy of the other's data folders. A node usually knows whether its folder is a copy. A cloned disk looks like its
+//! original, so each group's leader also compares its log with the stored one.
 
 use cold::manifest::Manifest;
 use cold::name::Segment;
@@ -19,7 +19,7 @@ use crate::runner::Store;
 /// The name of the object that says which cluster a store belongs to. It is never encrypted.
 pub const OWNER: &str = "owner";
 
-/// The advice for a cluster that cannot go on with its store, which may have the only copy of old rows.
+/// The advice for a cluster that must stop writing to its store. That store may hold the only copy of old rows.
 pub(crate) const NEW_PREFIX: &str = "start all nodes with a new, empty prefix or folder in --cold. If the nodes have run \
     with --cold-disk or were restored in place, name the store that has their old history in --cold-previous, and \
     keep it until the cluster is healthy";
@@ -45,7 +45,7 @@ pub enum ClaimError {
         "the store has the backup of another cluster {0}, which was formatted or restored separately; {NEW_PREFIX}"
     )]
     OtherHistory(u64),
-    /// The store has an identity, and the node cannot compare it yet.
+    /// The store has an identity, but the node does not yet know its own timeline, so it cannot compare the two.
     #[error(
         "the store has a backup at level 6, and this node does not know yet whether it is its own; if that lasts, {NEW_PREFIX}"
     )]
@@ -60,7 +60,7 @@ pub enum ClaimError {
         "another store of this cluster has taken the place of the one at this address; put that one back, or restart the node"
     )]
     Replaced,
-    /// The cluster runs on copies of data folders, and the store is that of their original.
+    /// The cluster runs on copies of data folders, and the store belongs to the original cluster.
     #[error(
         "this node runs on a copied data folder, and writes nothing to the store of the original. If this cluster is \
         the real one and the original will never run again, start each node once with --take-over. Otherwise {NEW_PREFIX}"

@@ -1,11 +1,12 @@
-//! Redaction, which replaces the stored segments and snapshots that have keys of erased attachments by copies
-//! without those keys.
+//! Redaction, which removes the keys of erased attachments from the backup. It replaces each stored segment or snapshot
+//! that has such a key by a copy without the key.
 //!
 //! - A replacement is stored and read back before anything refers to it. The reference then changes atomically,
 //!   and only if it still names the original. So a pass may be interrupted, and two may run at once.
-//! - Redaction deletes nothing. The sweep and retention delete the originals, as any unreferenced object. What a
-//!   bucket then keeps of them is left to [`delete_old_versions`].
-//! - The exception is an attachment from below format level 7, for which `in_clear` removes the start of the backup.
+//! - Redaction deletes nothing. The store's garbage collection (the sweep and retention) deletes the originals like any
+//!   unreferenced object. [`delete_old_versions`] deletes the old versions that a bucket keeps of them.
+//! - The exception is an attachment that was written below format level 7. To erase it, `in_clear` deletes the oldest
+//!   part of the backup.
 //! - An object that is locked, damaged or cannot be decrypted stays as it is, and the pass goes on.
 
 mod in_clear;

@@ -1,7 +1,7 @@
-//! Rebuilds a group's state at a given time from the backup, as the files from which a new cluster
-//! starts. A replay follows a *route*: a base snapshot, and the log up to the *barrier*, the group's
-//! last entry in a restore point. It writes into the *archive*, a core's local store of immutable
-//! files.
+//! Rebuilds a group's state at a given time from the backup, and writes the files from which a new cluster starts.
+//!
+//! A replay follows a *route*: a base snapshot, and the log up to the *barrier*, the group's last entry in a restore
+//! point. It writes into the *archive*, a core's local store of immutable files.
 //!
 //! ```text
 //! base fetched -> log applied up to the cut -> verified -> time closed, later erasures repeated, sessions forgotten
@@ -143,7 +143,7 @@ impl ReplayError {
 pub struct RestoredGroup {
     /// The manifest of the group's first state.
     pub manifest: Manifest,
-    /// The index of the last entry of the old cluster that the state includes.
+    /// The index of the last entry that the state includes, in the old cluster's log.
     pub cut: u64,
     /// The state's digest after that entry.
     pub digest_at_cut: u128,
@@ -181,13 +181,14 @@ pub async fn replay(
 pub struct Replay {
     group: u64,
     groups: u64,
-    /// The group whose state this is. It is an ancestor of `group` while the time before a split is replayed.
+    /// The group to which the current state belongs. While the log from before a split is replayed, that is an ancestor
+    /// of `group`.
     ancestor: u64,
     /// The state, which is `None` until it is needed.
     machine: Option<Box<dyn StateMachine>>,
     /// The highest format level that was passed to `machine`.
     level: u8,
-    /// The index of the last entry of the old cluster that the state includes.
+    /// The index of the last entry that the state includes, in the old cluster's log.
     applied: u64,
     /// The time to which the group was replayed. A restore to that time includes all entries up to
     /// `applied`.
@@ -196,10 +197,9 @@ pub struct Replay {
     chapters: Vec<FileId>,
     /// The newest state that is in the archive.
     saved: Option<Manifest>,
-    /// The number of a chapter after which no further entry is applied.
+    /// The replay stops as soon as it has written the chapter with this number.
     last_chapter: u64,
-    /// True once a check has shown that the store has the old history that is not copied to the
-    /// archive.
+    /// True once a check has shown that the store has all the old history that the replay does not copy to the archive.
     is_store_checked: bool,
     /// The next chapter of old history to remove from the archive if the store has an equal copy, or
     /// `None` until `trim_stored` has begun such removals.
@@ -245,7 +245,7 @@ impl Replay {
         self.group
     }
 
-    /// Returns the index of the last entry of the old cluster that the state includes.
+    /// Returns the index of the last entry that the state includes, in the old cluster's log.
     #[must_use]
     pub const fn applied(&self) -> u64 {
         self.applied
@@ -542,8 +542,8 @@ impl Replay {
         })
     }
 
-    /// Turns the state into the first one of a new cluster with these members, and writes its files.
-    /// `erasures` are those that the old cluster has made after the restored time.
+    /// Turns the state into the first one of a new cluster with these members, and writes its files. `erasures` lists
+    /// the attachments that the old cluster erased after the restored time.
     ///
     /// # Errors
     /// Fails if the archive cannot be used.

@@ -1,5 +1,5 @@
-//! What a backup needs to know of a state machine. The defaults suit one whose commands each belong to
-//! one group, and which runs within [`Clocked`].
+//! The interface through which a backup uses a state machine. The defaults suit a state machine that runs within
+//! [`Clocked`], and in which each command affects only one group.
 //!
 //! A restore to the time T includes the part of each group's log before the first entry whose
 //! [first timestamp](Restorable::first_timestamp) is above T. That position is called the *cut*. A state
@@ -70,8 +70,8 @@ pub struct Redaction {
 /// A procedure that sends requests to the groups and returns a result.
 pub type Inquiry<'a, T> = Procedure<'a, Result<T, Obstacle>>;
 
-/// A kind of state machine whose groups can be backed up and restored. A parameter `state` is always one that
-/// [`Self::machine`] has made.
+/// A kind of state machine whose groups can be backed up and restored. Every `state` argument was created by
+/// [`Self::machine`].
 pub trait Restorable: fmt::Debug + Send + Sync {
     /// Returns the application, or `None` for the built-in ledger.
     fn label(&self) -> Option<Label>;
@@ -79,12 +79,13 @@ pub trait Restorable: fmt::Debug + Send + Sync {
     /// Creates the empty state machine of a group, [as a node runs it](replicated).
     fn machine(&self, group: u64) -> Box<dyn StateMachine>;
 
-    /// Returns how the splits are read, if groups can be split.
+    /// Returns the request that lists the splits of groups, or `None` if groups cannot be split.
     fn splits(&self) -> Option<SplitsRead> {
         None
     }
 
-    /// Returns a time up to which all of a group's erasures have been read, and those after the time `after`.
+    /// Reads a group's erasures after the time `after`. Returns the time up to which the result is complete, and the
+    /// erasures.
     fn erasures<'a>(
         &self,
         _requests: &'a Requests,
@@ -124,8 +125,10 @@ pub trait Restorable: fmt::Debug + Send + Sync {
         state.digest()
     }
 
-    /// Turns the state at the cut into the first one of a new cluster, whose timestamps are after `time`
-    /// even if its clocks are behind. `erasures` are those that the old cluster has made after that time.
+    /// Turns the state at the cut into the first state of a new cluster.
+    ///
+    /// The new cluster's timestamps are after `time`, even if its clocks are behind. `erasures` lists the attachments
+    /// that the old cluster erased after that time.
     fn found(&self, state: &mut dyn StateMachine, time: u64, _erasures: &[Erasure]) {
         if let Some(state) = state.downcast_mut::<Clocked>() {
             state.found(time);
@@ -157,14 +160,14 @@ impl dyn Restorable + '_ {
     }
 }
 
-/// The state machines of any application but the built-in ledger.
+/// The state machines of an application other than the built-in ledger.
 pub struct Labelled {
     label: Label,
     make: Box<dyn Fn(u64) -> Box<dyn StateMachine> + Send + Sync>,
 }
 
 impl Labelled {
-    /// Describes an application. `make` creates its own empty state machine for a group.
+    /// Describes an application. `make` creates the application's empty state machine for a group.
     #[must_use]
     pub fn new(
         label: Label,

@@ -1,4 +1,5 @@
-//! Retention, which removes stored snapshots, blocks and restore points without making a kept time unrestorable.
+//! Retention, which removes stored snapshots, blocks and restore points while every time in the retention period stays
+//! restorable.
 //!
 //! An object is removed only for one of two reasons, and each removal is safe on its own. So a
 //! crash at any step does no harm, and neither does a second leader with an older view.
@@ -124,7 +125,8 @@ async fn remove(store: &Store, name: String, policy: Policy) -> Result<bool, Obj
     }
 }
 
-/// Removes objects, the oldest first. It gives up when many are locked, as the rest are younger.
+/// Removes objects, the oldest first. It stops once many have turned out to be locked, because the remaining objects
+/// are younger and so are locked too.
 async fn remove_all(store: &Store, names: Vec<String>, policy: Policy) -> Result<(), ObjectError> {
     let removals = names.into_iter().map(|name| remove(store, name, policy));
     let (mut removals, mut refused) = (InOrder::new(removals, AT_ONCE), 0);

@@ -107,7 +107,7 @@ impl Store {
         self.is_encrypted
     }
 
-    /// Returns a handle that gives a request up after this many temporary failures.
+    /// Returns a handle that abandons a request after this many temporary failures.
     #[must_use]
     pub fn with_attempts(&self, attempts: u32) -> Self {
         Self {
@@ -179,7 +179,7 @@ impl<S: ObjectStore> Runner<S> {
         progress
     }
 
-    /// Returns the monotonic time at which a pause of the last poll ends.
+    /// Returns the monotonic time at which the procedure must be polled again, because one of its pauses ends.
     #[must_use]
     pub fn wake_at(&self) -> Option<u64> {
         self.store.port.clock().wake_at()

@@ -4,9 +4,9 @@
 //! The catalog's route checks every chapter of a base snapshot, so its cost grows with the state.
 //! A standby has the state already, and needs only the segments after it.
 //!
-//! Only a listing finds a new restore point, and a listing costs as much as twelve reads. So the
-//! listings become rare while the state does not change. A change is noticed between them by
-//! probing for the next edit of a manifest, whose name is known in advance.
+//! Only a listing finds a new restore point, and a listing costs as much as twelve reads. So the standby lists less and
+//! less often while the state does not change. Between listings it detects changes by probing for the next edit of a
+//! manifest, because that edit's name is known in advance.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,8 @@ use crate::runner::{InOrder, Store};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The least and the most time between two listings. They equal the times between the restore
-/// points of a busy and of an idle cluster.
+/// The shortest and the longest time between two listings. They match the spacing of restore points in a busy cluster
+/// and in an idle one.
 const LIST_NS_MIN: u64 = 2 * SECOND;
 const LIST_NS_MAX: u64 = 60 * SECOND;
 
@@ -117,7 +117,7 @@ pub struct Pace {
     changed_at: u64,
     listed_at: Option<u64>,
     probed_at: u64,
-    /// The group that has changed last, and the number of probes that went to the groups in turn.
+    /// The group that changed last, and the number of probes that were sent round-robin to all groups.
     busy_group: usize,
     turns: usize,
     barriers: Vec<Mark>,
@@ -177,9 +177,10 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
     newest.map(|newest| *manifest = newest).is_ok()
 }
 
-/// Returns false if the stored log that `route` would replay has diverged from the log that a standby has applied up to the
-/// restore point at `time`. `barriers` has the index and the time of each group's last entry in that
-/// restore point.
+/// Returns false if the stored log that `route` would replay has diverged from the log that a standby has applied.
+///
+/// The standby has reached the restore point at `time`. `barriers` has the index and the time of each group's last
+/// entry in that restore point.
 ///
 /// If the store still has that restore point, nothing has diverged. Otherwise the stored log must
 /// have the entries in `barriers`. Where that part of the log is gone too, the result is true.

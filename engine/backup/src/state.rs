@@ -23,7 +23,8 @@ pub(crate) const MAGIC: &[u8; 8] = b"QRTSTAT1";
 /// The bytes of a file that one block holds at most.
 pub const BLOCK_BYTES: usize = 8 << 20;
 
-/// The number of names under which a block is tried, if damaged objects have taken the first ones.
+/// The number of names that are tried for a block. A further name is needed if a damaged object has taken the previous
+/// one.
 pub(crate) const COPIES_MAX: u8 = 16;
 
 /// The lowest copy number of a block that a redaction has stored.
@@ -37,7 +38,7 @@ pub struct Block {
     pub hash: [u8; 32],
     /// The bytes of the file that the block holds.
     pub bytes: u32,
-    /// The bytes of the object's content. If they are fewer than `bytes`, it is an LZ4 block.
+    /// The bytes of the object's content. If this is less than `bytes`, the content is compressed with LZ4.
     pub stored_bytes: u32,
     /// The block's position in its file, counted from 0.
     pub part: u32,
@@ -134,7 +135,7 @@ impl State {
             Err(error @ ObjectError::Damaged { .. }) => error,
             result => return result,
         };
-        // Another leader may have stored the same files in blocks of its own.
+        // Another leader may have stored the same files as different blocks.
         let stored = StoredState::get(store, self.name()).await?;
         let stored = rkyv::deserialize::<Self, Failure>(stored.archive());
         match stored.is_ok_and(|stored| stored.without_blocks() == self.without_blocks()) {
@@ -143,7 +144,7 @@ impl State {
         }
     }
 
-    /// Returns the part that describes the group's state, without the part that says how it is stored.
+    /// Returns a copy that describes only the group's state, and omits how that state is stored.
     fn without_blocks(&self) -> Self {
         let bare = |file: &File| File {
             blocks: Vec::new(),
@@ -261,7 +262,7 @@ impl Block {
         Err(ObjectError::damaged(&state.object(), cause))
     }
 
-    /// Returns the first copy of the block for these bytes, and the content of its object.
+    /// Encodes these bytes as a block. Returns the block, with the first copy number, and the content of its object.
     fn encode(owner: Owner, part: u32, bytes: &[u8]) -> (Self, Cow<'_, [u8]>) {
         let compressed =
             matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::block::compress(bytes));
@@ -277,7 +278,8 @@ impl Block {
         (block, content)
     }
 
-    /// Returns false if the stored snapshot is gone, or a redaction has replaced this block of its snapshot file.
+    /// Returns whether a stored snapshot still references this block. It does not if the snapshot is gone, or if a
+    /// redaction has replaced the block.
     pub(crate) async fn is_in(self, store: &Store, state: StateName) -> Result<bool, ObjectError> {
         match StoredState::get(store, state).await {
             Ok(stored) => Ok(stored.archive().snapshot.rows().any(|row| row == self)),

@@ -45,9 +45,10 @@ use crate::uploads::Files;
 
 /// The nanoseconds between turns while requests wait for an answer or for another attempt.
 const POLL_INTERVAL_NS: u64 = 50_000_000;
-/// The nanoseconds for which a *refusal*, the reason why a group's data does not reach the store, stays
-/// reported. A leader retries within half that time, so a core that has not retried has stopped leading
-/// the group.
+/// The nanoseconds for which a *refusal* stays reported. A refusal is the reason why a group's data does not reach the
+/// store.
+///
+/// A leader retries within half that time, so a core that has not retried has stopped leading the group.
 const REFUSED_FOR_NS: u64 = 60_000_000_000;
 /// Replaces `REFUSED_FOR_NS` if the refusal is that the other voters do not use this store yet. It is
 /// shorter, because a leader retries that check much more often, and every move to another store causes
@@ -103,7 +104,7 @@ pub enum Answer {
     Event(Event),
 }
 
-/// The kinds of work that the store can refuse independently, the most basic one first.
+/// The kinds of work that the store can refuse independently of each other. The most basic kind comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
     Survey,
@@ -127,7 +128,7 @@ struct Group {
 pub struct Uploader<S> {
     /// The scheduler is in a `RefCell` only because [`Self::objects`] returns a `RefMut`.
     scheduler: RefCell<Scheduler<Enforced<Guard<S>>>>,
-    /// The procedures' handle of the scheduler's store.
+    /// The handle through which the procedures use the scheduler's store.
     store: Store,
     files: Files,
     policy: Policy,
@@ -155,7 +156,8 @@ pub struct Uploader<S> {
     lookups: BTreeMap<u64, (u64, u64)>,
     last_lookup: u64,
     answers: VecDeque<(u64, Answer)>,
-    /// The monotonic time until which each refusal is reported, unless a success follows, and its cause.
+    /// For each refusal, the monotonic time until which it is reported, and its cause. A success ends the report
+    /// earlier.
     refusals: BTreeMap<(u64, Work), (u64, String)>,
     trouble: Option<String>,
     /// The scheduler's last error.
@@ -227,7 +229,8 @@ impl<S: ObjectStore> Uploader<S> {
             contents: file,
         } = upload;
         self.is_ready = true;
-        // A mapped file may be read from the disk again, so the upload gets the copy that is verified.
+        // Copy the file, so that the upload sends exactly the bytes that are verified. A mapped file could be read from
+        // the disk again.
         let file: wal::archive::Contents = std::sync::Arc::new((*file).as_ref().to_vec());
         if let Err(damage) = SegmentReader::open((*file).as_ref()).and_then(|it| it.verify_stored())
         {

@@ -1,8 +1,8 @@
 //! Uploads a leader's snapshot file and chapters (immutable files of past transfers) as a stored
 //! snapshot.
 //!
-//! - A chapter that the newest stored snapshot has is read back from the store, and is uploaded again only
-//!   if it is lost there. So a new stored snapshot inherits no damage.
+//! - If the newest stored snapshot already includes a chapter, the chapter is read back from the store, and is uploaded
+//!   again only if it is lost there. So a new stored snapshot inherits no damage.
 //! - Only a few blocks are in memory at a time.
 //! - Every file that is read must match the hash in the node's manifest. A chapter is checked before
 //!   it is stored, because a damaged copy would hide an intact one that the store has.
@@ -134,7 +134,7 @@ pub(crate) async fn store_state(
         Owner::Snapshot(_) => state.snapshot = file,
     })
     .await?;
-    // This comes last, so that an attempt which fails earlier downloads nothing.
+    // Read the shared chapters back last, so that an attempt that fails earlier downloads nothing.
     replace_damaged(store, files, manifest, &shared, new).await?;
     shared.extend(new.clone());
     state.chapters = shared.into_values().collect();
@@ -328,9 +328,9 @@ async fn lock_state(store: &Store, name: StateName, policy: Policy) -> Result<()
     }
 }
 
-/// Locks the blocks of a stored snapshot. The chapters that are not `new` are locked until
-/// `chapters_until` already. Chapters are locked for twice the retention period, so that most stored
-/// snapshots need to lock only their new ones.
+/// Locks the blocks of a stored snapshot. Chapters that are not in `new` already have a lock until `chapters_until`.
+///
+/// Chapters are locked for twice the retention period, so that most stored snapshots need to lock only their new ones.
 async fn lock_blocks(
     store: &Store,
     state: &mut State,

@@ -1,8 +1,8 @@
 //! Reads every restore point, stored snapshot, block and file of old history of a backup, and
 //! checks all their hashes.
 //!
-//! It never writes. Retention and redaction may run at the same time, so an object counts as missing
-//! only if a stored snapshot still names it.
+//! It never writes. Retention and redaction may run at the same time, so an object counts as missing only if a stored
+//! snapshot still references it.
 
 mod old_history;
 
@@ -31,7 +31,7 @@ pub struct Verification<'a> {
     has_keys: bool,
     progress: &'a dyn Fn(u64),
     machines: Option<&'a dyn Restorable>,
-    /// The files of the current group that could not be decrypted, by the hash of their content.
+    /// The current group's files that could not be decrypted, keyed by the hash of their content.
     sealed: BTreeMap<[u8; 32], String>,
     /// The number of restore points that were read.
     pub moments: u64,
@@ -59,16 +59,17 @@ pub struct OldHistory {
     pub chapters: u64,
     /// The files of index volumes that the store lists.
     pub volume_files: u64,
-    /// The files of both kinds that are missing. Only the first ones are among the defects.
+    /// The number of missing chapters and volume files. Only the first of these files are listed as defects.
     pub missing_files: u64,
     /// The chapters whose loss an operator has accepted. They do not count as missing.
     pub chapters_given_up: u64,
 }
 
 impl<'a> Verification<'a> {
-    /// Begins a verification, which calls `progress` with the number of objects that it has read.
-    /// Without keys, it checks only the checksums of encrypted objects. It then misses absent
-    /// blocks of snapshots, and files of old history that were swapped with each other.
+    /// Begins a verification, which calls `progress` with the number of objects that it has read. Without keys, it
+    /// checks only the checksums of encrypted objects.
+    ///
+    /// It then cannot detect missing blocks of snapshots, or files of old history that were swapped with each other.
     #[must_use]
     pub fn new(store: &'a Store, has_keys: bool, progress: &'a dyn Fn(u64)) -> Self {
         Self {
@@ -87,8 +88,8 @@ impl<'a> Verification<'a> {
         }
     }
 
-    /// Names the state machine of the backup. Only its snapshots say which missing chapters an operator has
-    /// given up, or which hold no rows.
+    /// Sets the backup's kind of state machine. It is needed to read snapshots, which alone say whether a missing
+    /// chapter held no rows, or whether an operator has accepted its loss.
     #[must_use]
     pub const fn of(mut self, machines: &'a dyn Restorable) -> Self {
         self.machines = Some(machines);
@@ -231,7 +232,7 @@ impl<'a> Verification<'a> {
         Ok(())
     }
 
-    /// Checks the checksums of the blocks of snapshots whose names are not in `seen`.
+    /// Checks the checksums of the snapshot blocks that are not in `seen`.
     async fn check_other_blocks(
         &mut self,
         group: u64,
@@ -251,8 +252,8 @@ impl<'a> Verification<'a> {
         Ok(())
     }
 
-    /// Checks the blocks of a stored snapshot whose names are not in `seen`, and adds their names.
-    /// It also adds the stored snapshot's chapters to `chapters`.
+    /// Checks each block of a stored snapshot that is not in `seen`, and adds the block's name to `seen`. It also adds
+    /// the stored snapshot's chapters to `chapters`.
     async fn check_blocks(
         &mut self,
         state: StateName,

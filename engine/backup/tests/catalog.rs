@@ -10,8 +10,8 @@ use cold::store::{ObjectStore, Task};
 
 use crate::fake_backup::{DAY, FakeBackup, HOUR, SECOND, START};
 
-/// Returns two groups with a restore point and an entry each in the hours 1 to 6, and the stored
-/// snapshots of group 0 in the hours 2 and 4.
+/// Returns a backup of two groups, and two stored snapshots of group 0, from the hours 2 and 4. Each of the hours 1 to
+/// 6 has a restore point, and one entry in each group.
 fn six_hours() -> (FakeBackup, [StateName; 2]) {
     let (mut fixture, mut states) = (FakeBackup::new(2), Vec::new());
     for hour in 1..=6 {

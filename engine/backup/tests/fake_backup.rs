@@ -45,7 +45,7 @@ pub(crate) fn seal(cluster: u128, group: u64, entries: &[Entry<'_>]) -> (Segment
     (segment, file)
 }
 
-/// Returns the store with a key provider that has one key, which repeats these two hex digits.
+/// Returns the store with a key provider that has one key. The key consists of these two hex digits, repeated.
 pub(crate) fn with_key(memory: Memory, name: &str, digits: &str) -> Memory {
     let keys = FileKeeper::parse(&format!("{name} {}", digits.repeat(32))).unwrap();
     memory.with_keeper(Box::new(keys))
@@ -157,7 +157,8 @@ impl FakeBackup {
         }
     }
 
-    /// Stores the blocks of a stored snapshot at the group's last entry, and returns it.
+    /// Stores the blocks of a snapshot at the group's last entry. Returns the snapshot, whose own object is not stored
+    /// yet.
     pub(crate) fn blocks(&mut self, group: u64) -> State {
         let mut state = State::default();
         (state.group, state.index, state.time) = (group, self.last[group as usize], self.wall);

@@ -16,7 +16,7 @@ use rand_core::{Rng, SeedableRng};
 use crate::fake_backup::{DAY, FakeBackup, HOUR, SECOND, START};
 
 impl FakeBackup {
-    /// Applies the policy to all objects, and returns the index up to which group 0's log may go.
+    /// Applies the policy to all objects, and returns the index up to which group 0's log may expire.
     fn thin(&mut self, policy: Policy) -> u64 {
         self.run(async |store| thin_moments(store, policy).await)
             .unwrap();
@@ -281,7 +281,7 @@ struct RandomCluster {
     /// The times that could be restored when their restore point was stored.
     times: Vec<u64>,
     uploads: Vec<State>,
-    /// The procedures of present and former leaders, each with the group whose log it lets expire.
+    /// The retention procedures of present and former leaders. Each is paired with the group that it works on.
     leaders: Vec<(u64, Procedure<'static, Result<u64, ObjectError>>)>,
 }
 
@@ -348,7 +348,7 @@ impl RandomCluster {
     }
 }
 
-/// Returns the number of deleted objects, or the first kept time that has no route.
+/// Returns the number of deleted objects. Fails with the first time that should be restorable but has no route.
 fn run(seed: u64) -> Result<u64, String> {
     let policies = [
         Policy::Keep,

@@ -49,7 +49,7 @@ fn segment(first: u64, last: u64) -> Upload {
     sealed_with(Codec::Plain, 7, first, last)
 }
 
-/// Returns a segment whose entries have heads that repeat the byte `fill`.
+/// Returns a segment in which each entry's header is filled with the byte `fill`.
 fn sealed_with(codec: Codec, fill: u8, first: u64, last: u64) -> Upload {
     let mut spec = SegmentSpec::new(CLUSTER, 0);
     spec.codec = codec;
@@ -150,7 +150,7 @@ impl Leader {
         matches!(self.run(), Some(Answer::Uploaded(result)) if result.receipt.is_some())
     }
 
-    /// Requests the upload of a snapshot with this many chapters, whose files are made unless they exist.
+    /// Requests the upload of a snapshot with this many chapters. Missing files are created.
     fn request_snapshot(&mut self, index: u64, chapters: u64) {
         let mut file =
             |name: Name| FileId::of(self.files.entry(name).or_insert(name.to_string().into()));

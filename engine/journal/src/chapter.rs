@@ -107,8 +107,8 @@ pub struct Footer {
     pub ordinal: U64,
     /// The base-2 logarithm of the number of rows in a tier-0 chapter.
     pub row_bits: U32,
-    /// 1 if the `fields` index also records which blocks of rows contain each of the values that many
-    /// rows share.
+    /// 1 if the `fields` index also has a list of row blocks for each common value, which is a value that many rows
+    /// share.
     pub common_values: U32,
     /// The smallest id in the chapter. If the chapter has no ids, this is greater than `id_max`.
     pub id_min: U128,
@@ -194,7 +194,7 @@ impl Name {
     }
 }
 
-/// The source of the previous chapter's checksum, which the new chapter's footer must contain.
+/// Where a new chapter gets the previous chapter's checksum, which its footer must contain.
 pub enum Previous {
     /// The checksum is already known. It is 0 if there is no previous chapter.
     Known(u128),
@@ -361,8 +361,8 @@ pub fn position_bits(row_bits: u32, tier: usize) -> u32 {
     row_bits + FANOUT_BITS * tier.min(TIERS - 1) as u32
 }
 
-/// The chapters that a state machine has attached, which means that it reads those rows from their
-/// files.
+/// Access to a state machine's attached chapters. A chapter is *attached* once the state machine reads the chapter's
+/// rows from its file.
 pub trait Attached {
     /// Returns the number of attached chapters in each tier.
     fn shape(&self) -> &chapter_order::Shape;

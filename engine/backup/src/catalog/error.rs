@@ -7,7 +7,7 @@ use crate::error::ObjectError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RouteError {
-    /// The store has neither restore points nor log.
+    /// The store has neither restore points nor log entries.
     #[error("the store is empty, or has no restore point yet")]
     Empty,
     /// The store has log entries but no restore point, like every store of a cluster below format
@@ -46,7 +46,7 @@ pub enum RouteError {
         /// The first time after the gap.
         after: u64,
     },
-    /// An object that the time needs is missing or damaged.
+    /// An object that is needed to restore the time is missing or damaged.
     #[error("{cause}; {}", offer(*.nearest))]
     Lost {
         /// The object and its defect.
@@ -54,7 +54,7 @@ pub enum RouteError {
         /// The nearest time that can be restored without the object.
         nearest: Option<u64>,
     },
-    /// An object that the time needs cannot be decrypted.
+    /// An object that is needed to restore the time cannot be decrypted.
     #[error("{cause}; with the given keys, {}", offer(*.nearest))]
     Keys {
         /// The object and the error of the key provider.
@@ -102,8 +102,8 @@ impl RouteError {
         }
     }
 
-    /// Replaces the error's cause by the one among `causes` that concerns the same object. The
-    /// catalog knows only the names of the objects that it had to avoid, and not their defects.
+    /// Replaces the error's cause by the one among `causes` that concerns the same object. The catalog knows only the
+    /// names of the objects that it had to avoid, whereas `causes` also has their defects.
     #[must_use]
     pub fn with_cause_among(self, causes: &[ObjectError]) -> Self {
         let Self::Lost { cause, nearest } = self else {

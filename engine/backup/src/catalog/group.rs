@@ -1,6 +1,5 @@
-//! The stored snapshots and the log of one group, as far as the store really has them. A *route* is a
-//! base snapshot and the log from there to a *barrier*, the entry that a restore point names for the
-//! group.
+//! Finds which snapshots and log entries of one group the store really has. A *route* is a base snapshot and the log
+//! from there to a *barrier*, the entry that a restore point names for the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -48,7 +47,7 @@ pub(crate) enum Condition {
     Whole,
     /// An object is lost, or the log has a gap.
     Impaired {
-        /// True if no other route leads around the loss.
+        /// True if every route needs the lost data, so that the group cannot be restored to this time.
         is_broken: bool,
         cause: Option<ObjectError>,
     },
@@ -73,8 +72,7 @@ pub(crate) struct ChapterRoute {
     /// The snapshot and the log to replay. The route's barrier is a placeholder, and its segments
     /// may end before the chapters do.
     pub(crate) route: GroupRoute,
-    /// The numbers of the chapters to rebuild by this route. For later chapters there is a newer
-    /// snapshot to start from.
+    /// The numbers of the chapters to rebuild by this route. Later chapters are rebuilt from a newer snapshot.
     pub(crate) chapters: Range<u64>,
 }
 
@@ -89,7 +87,7 @@ pub(crate) struct GroupObjects<'a> {
     /// The names of the blocks that the store has, once they were listed.
     blocks: BTreeSet<String>,
     manifest: Manifest,
-    /// The number and the defect of a lost edit of the manifest. Only earlier edits are read.
+    /// The number and the defect of a manifest edit that is lost. Only the edits before it are read.
     lost_edit: Option<(u64, ObjectError)>,
     listing: Option<Listing>,
     /// The first defect that forced a search for segments in a listing, instead of the manifest.
@@ -240,7 +238,7 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns whether the best route to this barrier lacks an object, or the key of one.
+    /// Returns whether an object on the best route to this barrier is lost or cannot be decrypted.
     pub(crate) async fn condition(
         &mut self,
         cluster: u64,
@@ -303,7 +301,7 @@ impl<'a> GroupObjects<'a> {
         };
         let named = &self.listing().await?.named;
         let mut ranges = BTreeSet::from_iter(named.iter().map(|one| (one.first, one.last)));
-        // A listing may be stale, so the manifest's segments that it lacks are checked separately.
+        // A listing may be stale, so each segment that is in the manifest but not in the listing is checked separately.
         segments.retain(|segment| !ranges.contains(&(segment.first, segment.last)));
         let defects = self.defects(&segments).await?;
         segments.retain(|segment| !defects.contains_key(&segment.first));
@@ -326,7 +324,7 @@ impl<'a> GroupObjects<'a> {
         Ok(self.listing.insert(listing))
     }
 
-    /// Returns the time of the group's first entry that has one.
+    /// Returns the first timestamp in the group's log.
     pub(super) async fn beginning(&mut self) -> Result<Option<u64>, ObjectError> {
         let first = match self.log(0, 1).await {
             Ok(segments) => segments[0],
@@ -466,7 +464,7 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns the defect of each of these segments that is lost, by its first index.
+    /// Returns the defects of the lost segments among these, keyed by each segment's first index.
     async fn defects(
         &self,
         segments: &[Segment],
@@ -491,7 +489,8 @@ impl<'a> GroupObjects<'a> {
         Ok(lines.iter().map(|line| line.segment).collect())
     }
 
-    /// Returns the segments that overlap `indexes` in the newest manifest whose edits are all there.
+    /// Returns the segments that overlap `indexes`, according to the newest version of the manifest that has no lost
+    /// edit.
     pub(crate) async fn lines(
         &mut self,
         indexes: RangeInclusive<u64>,

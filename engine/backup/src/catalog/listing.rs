@@ -1,8 +1,8 @@
 //! Finds a group's log segments by their names, for the entries that no segment in its manifest covers.
 //!
-//! No object lock protects a manifest from deletion, so a restore must not depend on it. A segment's
-//! name has its range of entries, and its object's header has the rest of its description. A listing
-//! also has segments that were merged, have expired or were never referenced, so they may overlap.
+//! No object lock protects a manifest from deletion, so a restore must not depend on it. A segment's name has its range
+//! of entries, and its object's header has the rest of its description. Listed segments may overlap, because a listing
+//! also shows those that were merged, have expired or were never referenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ impl Listing {
         })
     }
 
-    /// Returns the defect of a lost object that has this entry.
+    /// Returns the defect of a lost segment whose range includes this log index.
     pub(super) fn defect_at(&self, index: u64) -> Option<&ObjectError> {
         let mut lost = self.lost.iter();
         let found = lost.find(|(one, _)| (one.first..=one.last).contains(&index));
@@ -93,9 +93,10 @@ impl Listing {
         }
     }
 
-    /// Chooses the objects for [`Self::log`]. It prefers a segment that another one directly
-    /// follows. A copy of the cluster may have uploaded a rival segment and lost the race to add it
-    /// to the manifest, and no segment follows that rival.
+    /// Chooses the objects for [`Self::log`]. It prefers a segment that has a direct successor.
+    ///
+    /// A copy of the cluster may have uploaded a rival segment and lost the race to add it to the manifest. Such a
+    /// rival has no successor.
     fn chain(&self, after: u64, last: u64) -> Vec<Named> {
         let is_continued = |one: &Named| {
             let next = one.last.saturating_add(1);

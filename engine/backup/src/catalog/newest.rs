@@ -1,4 +1,4 @@
-//! Detects that the newest restore points are lost, so that a restore to the newest time would end too early.
+//! Detects that the newest restore points are lost. A restore to the newest time would then omit the latest changes.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,7 @@ use crate::runner::{InOrder, Store};
 const PENDING_NS: u64 = 120_000_000_000;
 
 impl Route {
-    /// For a route that was requested for the newest time, fails if the store listed a restore point
-    /// later than the route's.
+    /// Fails if the store listed a later restore point than this route uses. Call it on a route to the newest time.
     ///
     /// # Errors
     /// The error has both times.
@@ -73,7 +72,8 @@ impl Route {
     }
 }
 
-/// Returns the time of a barrier in a group's last segment that is long after the restore point at `time`.
+/// Looks in a group's last segment for a barrier that was written long after `time`, the time of a restore point.
+/// Returns that barrier's time.
 async fn overdue_barrier(
     store: &Store,
     group: u64,

@@ -43,7 +43,7 @@ struct ListedBlock {
     bytes: u64,
 }
 
-/// Consecutive files that all lack a block.
+/// A run of consecutive files that all lack the same block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
     pub(crate) numbers: Range<u64>,
@@ -160,8 +160,8 @@ pub(crate) async fn gaps(
     Ok(gaps)
 }
 
-/// Returns the gap that starts at the first of these files whose block is really missing. It asks
-/// the store for the block itself, because a listing may be stale.
+/// Returns the gap, starting at the first of these files that really lacks the block. A listing may be stale, so the
+/// function requests the block from the store.
 async fn confirmed(
     store: &Store,
     group: u64,

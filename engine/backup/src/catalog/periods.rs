@@ -1,10 +1,11 @@
 //! Finds the periods that can be restored, without reading all restore points.
 //!
-//! A restore point names one log entry of each group, its *barrier*, whose index does not decrease from
-//! one restore point to the next. So if two restore points have their barriers in the same spans of
-//! unbroken log, all restore points between them have too, and bisection finds where the spans change.
-//! Two restore point makers that run at once can break this order for some seconds, and a period that
-//! ends within those seconds may be wrong by as much. A restore itself never relies on the order.
+//! A restore point names one log entry of each group, called the *barrier*. A group's barrier index does not decrease
+//! from one restore point to the next. So if two restore points have their barriers in the same spans of unbroken log,
+//! the same holds for all restore points between them. Bisection can therefore find where the spans change.
+//!
+//! If two nodes make restore points at once, the indexes can be out of order for some seconds. The end of a period
+//! within those seconds may be wrong by that much. A restore itself never relies on the order.
 
 use super::group::Span;
 use super::restore_points::{newest_moment, oldest_moment};
@@ -36,9 +37,8 @@ struct Probe {
 }
 
 impl Probe {
-    /// Divides the time up to the restore point into eras, with a new one at each split of a group.
-    /// Returns for each era its number of groups, and the first and the last time to which they can be
-    /// restored.
+    /// Divides the time up to the restore point into eras. Each split of a group starts a new era. Returns each era's
+    /// number of groups, and its first and last restorable time.
     fn eras(&self) -> Vec<(usize, u64, u64)> {
         let positions = self.positions.as_deref().unwrap_or_default();
         let (founding, mut since, mut eras) = (positions.len() - self.splits.len(), 0, Vec::new());
@@ -156,7 +156,7 @@ impl Survey<'_> {
             let span = spans[..begun]
                 .last()
                 .filter(|span| barrier.index <= span.last);
-            // The times before a new group's first snapshot are restored through its parent.
+            // A group that was created by a split is restored from its parent until it has a snapshot of its own.
             let split = splits.iter().find(|one| {
                 one.child == group
                     && positions[one.parent as usize]

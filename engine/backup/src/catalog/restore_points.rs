@@ -1,4 +1,4 @@
-//! Finds restore points by their time, with a few listings however many there are.
+//! Finds restore points by their time. A search needs only a few listings, even if there are many restore points.
 
 use crate::error::ObjectError;
 use crate::name::{self, MOMENTS};
@@ -23,8 +23,10 @@ async fn page_after(store: &Store, mut after: String) -> Result<(Vec<u64>, bool)
     }
 }
 
-/// Returns the time of the newest restore point at or before a time. It takes one listing, which is
-/// short for the time `u64::MAX`, and does not check that the restore point can be restored.
+/// Returns the time of the newest restore point at or before a time. It does not check that the restore point can be
+/// restored.
+///
+/// It costs one listing request, which asks for only a short page if the time is `u64::MAX`.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -43,7 +45,7 @@ pub async fn newest_moment(store: &Store, at_or_before: u64) -> Result<Option<u6
 /// # Errors
 /// Fails if the store fails.
 pub async fn oldest_moment(store: &Store, at_or_after: u64) -> Result<Option<u64>, ObjectError> {
-    // No restore point is in `at_or_after..low`, and `found` is the oldest that was seen from `low` on.
+    // No restore point is in `at_or_after..low`. `found` is the oldest restore point seen at or after `low`.
     let (mut low, mut found, mut probe) = (at_or_after, None, u64::MAX);
     loop {
         let (times, has_more) = page(store, probe).await?;

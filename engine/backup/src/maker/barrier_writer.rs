@@ -1,11 +1,11 @@
-//! Writes barriers to the groups each period, and turns them into drafts of restore points. A *barrier*
-//! is a log entry up to which a group's leader uploads its log at once.
+//! Writes barriers to the groups each period, and turns them into drafts of restore points. A *barrier* is a log entry
+//! that makes a group's leader upload its log immediately.
 //!
-//! A draft's time T is the earliest time among its new barriers, so those groups have nothing up to
-//! T after their barriers. Every other group keeps its old barrier, but only if a read *after* all
-//! new barriers shows that it has no change up to T since then. Otherwise it gets a new barrier
-//! too, and the rest are read again. If an entry in the draft depends on a change in another group,
-//! that change was applied earlier, so these reads find it.
+//! A draft's time T is the earliest time among its new barriers. So in a group with a new barrier, every change up to T
+//! precedes the barrier. Every other group is read *after* all new barriers are written. It keeps its old barrier if
+//! the read shows no change between that barrier and T. Otherwise it gets a new barrier too, and the remaining groups
+//! are read again. If an entry in the draft depends on a change in another group, that change was applied earlier, so
+//! these reads find it.
 
 use std::cell::Cell;
 
@@ -73,7 +73,7 @@ pub(super) struct BarrierWriter<'a> {
     last_time: u64,
     /// The monotonic time of the last draft.
     drafted_at: u64,
-    /// The time of the first draft that has every change up to the current barriers.
+    /// The time of the first draft that includes every change up to the current barriers.
     whole_from: Option<u64>,
     pace: Pace,
     /// The pause before a restore point is drafted again, if the last draft could not be published because the object
@@ -97,7 +97,8 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    /// Adopts the store's newest restore point, so that idle groups which confirm its barriers need no new ones.
+    /// Adopts the barriers of the store's newest restore point. An idle group that still reports the same barrier needs
+    /// no new one.
     pub(super) fn continue_from(&mut self, time: u64, restore_point: Option<&StoredMoment>) {
         self.last_time = time;
         let barriers = restore_point.into_iter().flat_map(StoredMoment::marks);
@@ -159,8 +160,8 @@ impl<'a> BarrierWriter<'a> {
     async fn round(&mut self, began: u64) -> Result<(), Obstacle> {
         self.read_all().await?;
         if self.is_request(self.groups[0].barrier_status) {
-            // A draft's time is that of its earliest new barrier. An extra round of barriers goes
-            // first, so that the requested restore point includes every change up to that round.
+            // A draft's time is that of its earliest new barrier. So write an extra round of barriers first. The
+            // requested restore point then includes every change up to that round.
             let due = (0..self.groups.len()).filter(|group| self.needs_barrier(*group));
             self.write_barriers(&Vec::from_iter(due)).await?;
             self.read_all().await?;
@@ -219,7 +220,7 @@ impl<'a> BarrierWriter<'a> {
         Ok(())
     }
 
-    /// Fails if a group was split before its barrier and the maker does not know the new group.
+    /// Fails if a group was split before its barrier was written, and the maker does not know the new group yet.
     async fn check_groups(&mut self) -> Result<(), Obstacle> {
         let MakerState {
             requests, machines, ..
@@ -259,7 +260,7 @@ impl<'a> BarrierWriter<'a> {
         Ok(())
     }
 
-    /// Returns whether a cluster without changes can do without a new draft.
+    /// Returns whether the cluster is idle and needs no new draft yet.
     fn rests(&self, began: u64) -> bool {
         if self.whole_from.is_none() {
             return false;
@@ -317,7 +318,8 @@ impl<'a> BarrierWriter<'a> {
     fn wants_snapshot(&self, group: usize) -> bool {
         let (Some(summary), known) = (self.shared.summaries[group].get(), &self.groups[group])
         else {
-            // A split-off group has no log from its beginning, so its first restore point needs a snapshot.
+            // The log of a group that a split created lacks the group's initial state, so its first restore point needs
+            // a snapshot.
             let is_split_off = group as u64 >= self.shared.settings.groups;
             return is_split_off && self.groups[group].barrier.index == 0;
         };
@@ -377,7 +379,7 @@ impl<'a> BarrierWriter<'a> {
         Ok(earliest)
     }
 
-    /// Sends an operation to each of these groups. `body` gets the position in `groups`.
+    /// Sends an operation to each of these groups. `body` is called with each group's position in `groups`.
     async fn send_to_each<A: FromBytes>(
         &self,
         groups: &[usize],

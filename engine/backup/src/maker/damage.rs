@@ -1,4 +1,4 @@
-//! The known damage of the backup, its effect on the newest restore point, and its repair.
+//! Tracks the known damage to the backup, determines its effect on the newest restore point, and repairs it.
 //!
 //! ```text
 //! an object is lost -> the group is asked for a snapshot -> a restore point starts from that snapshot
@@ -6,10 +6,10 @@
 //!
 //! - A *check* looks for the objects that the newest restore point needs. It runs once in a period, and
 //!   whenever the scrub has found a loss. It finds missing objects by itself, with listings.
-//! - If a restore cannot get around a loss, the backup is *broken*. Its age is then that of the newest time
-//!   that can be restored, and no restore point is published before the group's new snapshot.
-//! - A lost edit of a manifest is repaired by barriers. Each adds an edit, until the manifest is saved in
-//!   full and no reader needs the lost one.
+//! - If a restore cannot avoid a lost object, the backup is *broken*. The backup's age is then measured from the newest
+//!   time that can be restored, and no restore point is published until the group has stored a new snapshot.
+//! - A lost edit of a manifest is repaired by writing barriers. Each barrier adds an edit. After enough edits the
+//!   manifest is saved in full, and no reader needs the lost edit.
 //! - A loss is reported until the object can be read again, or nothing refers to it any more.
 
 use std::cell::{Cell, RefCell};
@@ -32,7 +32,8 @@ use crate::retention::record_loss;
 
 /// The number of lost objects that are remembered. Each check reads them again.
 const LOSSES_MAX: usize = 64;
-/// The shortest pause between two checks, and the longest after a check that the store has failed.
+/// The shortest pause between two checks. The next constant is the longest pause after a check that failed because of
+/// the store.
 const PAUSE_NS_MIN: u64 = SECOND / 2;
 const RETRY_NS: u64 = 60 * SECOND;
 
@@ -45,7 +46,8 @@ pub(super) struct Damage {
     /// The groups whose newest manifest cannot be read, because an edit is lost.
     manifests: RefCell<BTreeSet<usize>>,
     is_check_due: Cell<bool>,
-    /// True if a check has found the last published restore point gone, and the publisher does not know yet.
+    /// True if a check has found that the last published restore point is gone, and the publisher does not know this
+    /// yet.
     pub(super) has_vanished: Cell<bool>,
 }
 
@@ -94,8 +96,8 @@ impl Damage {
         (repairs.get(&group)).is_some_and(|repair| base < repair.base_min)
     }
 
-    /// Returns whether an idle group must keep uploading, so that new edits of its manifest make up
-    /// for a lost one.
+    /// Returns whether an idle group must keep uploading, because its manifest has lost an edit and needs new edits to
+    /// recover.
     pub(super) fn wants_edits(&self, group: usize) -> bool {
         self.manifests.borrow().contains(&group)
     }
@@ -106,8 +108,8 @@ impl Damage {
         (repairs.get(&group)).is_some_and(|repair| repair.is_broken && base < repair.base_min)
     }
 
-    /// Ends the repairs that a new restore point has completed. `base_of` returns the index of a group's base
-    /// snapshot in it. Returns true if the restore point depends on no lost object.
+    /// Ends the repairs that a new restore point has completed. `base_of` returns the index of a group's base snapshot
+    /// in that restore point. Returns true if the restore point depends on no lost object.
     pub(super) fn published(&self, base_of: impl Fn(usize) -> u64) -> bool {
         let mut repairs = self.repairs.borrow_mut();
         let before = repairs.len();
@@ -173,7 +175,7 @@ async fn check(shared: &MakerState<'_>) -> Result<(), ObjectError> {
         false => None,
     };
     for repair in repairs.values_mut() {
-        // A group that was split off another may still be restored from the log of that group.
+        // A group that a split created may still be restorable from its parent's log.
         repair.is_broken &= restorable.is_some();
     }
     (*damage.repairs.borrow_mut(), *damage.manifests.borrow_mut()) = (repairs, manifests);
@@ -197,8 +199,8 @@ async fn check(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     Ok(())
 }
 
-/// Returns the newest restore point that can be read. A lost one is replaced at once, because an idle
-/// cluster would otherwise count on it for up to a minute.
+/// Returns the newest restore point that can be read. A lost restore point is replaced at once, because an idle cluster
+/// would otherwise rely on it for up to a minute.
 async fn newest_readable(shared: &MakerState<'_>) -> Result<Option<StoredMoment>, ObjectError> {
     let (store, published) = (&shared.store, shared.published.get());
     let mut newest = newest_moment(store, u64::MAX).await?;

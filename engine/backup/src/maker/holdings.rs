@@ -23,8 +23,8 @@ use crate::tail::entry_near_end;
 const SURVEY_EVERY_NS: u64 = 600 * SECOND;
 /// The time between two listings while a stored snapshot is awaited.
 const LIST_EVERY_NS: u64 = SECOND;
-/// The stored bytes of log after which a new stored snapshot is due, unless the last snapshot was
-/// larger. They hold some ten million transfers.
+/// The stored bytes of log after which a new stored snapshot is due, unless the last snapshot was larger. That much log
+/// holds some ten million transfers.
 const LOG_BYTES_MAX: u64 = 128 << 20;
 
 /// The facts by which the barrier writer decides whether a group needs a snapshot.
@@ -138,7 +138,7 @@ impl Holdings {
         snapshot_at: u64,
     ) -> Result<(), ObjectError> {
         let is_awaited = snapshot_at > self.highest_seen;
-        // A draft that lacks only its snapshot is about to be dropped, so it is worth a listing at any time.
+        // A draft that lacks only its snapshot is about to be dropped, so list the snapshots even if no listing is due.
         let lacks_only_state = barrier.index <= self.end() && !self.restores(barrier, time);
         let is_due = lacks_only_state || store.now() - self.listed_at >= LIST_EVERY_NS;
         if self.surveyed_at.is_none() || is_awaited && is_due {

@@ -1,4 +1,5 @@
-//! An object of the backup as the scrub sees it: how it is read, and whether anything still needs it.
+//! An object of the backup as the scrub sees it. The scrub reads the object, and checks whether anything still needs
+//! it.
 
 use cold::manifest::Manifest;
 use cold::name::{Segment, edits_of};
@@ -24,7 +25,7 @@ pub(super) enum Object {
         index: u64,
     },
     Segment(Segment),
-    /// A stored snapshot's own object, which lists its blocks.
+    /// The top-level object of a stored snapshot, which lists the snapshot's blocks.
     State(StateName),
     /// A block of a stored snapshot's file or of one of its chapters.
     Block(StateName, Owner, Block),
@@ -69,10 +70,11 @@ impl Object {
         }
     }
 
-    /// Like [`Self::defect`], but an object is also lost if its key is lost, or if the store refuses it again and
-    /// again while it serves the restore point of the time `witness`. Older objects are not checked this
-    /// strictly, because their keys may have been destroyed on purpose, or a bucket's rules may have moved them
-    /// to an archive.
+    /// Like [`Self::defect`], but stricter.
+    ///
+    /// An object also counts as lost if its key is lost, or if reads of it keep failing while the store serves the
+    /// restore point with the time `witness`. Older objects are not checked this strictly, because their keys may have
+    /// been destroyed on purpose, or a bucket's rules may have moved them to an archive.
     pub(super) async fn strict_defect(
         self,
         store: &Store,
@@ -135,8 +137,8 @@ impl Object {
                     manifest => Ok(manifest?.names(&segment)),
                 }
             }
-            // A newer stored snapshot has read the chapter back, or has left it to the old history, which
-            // has a scrub of its own.
+            // The old copy is not needed if a newer stored snapshot has verified the chapter, or has left it to the old
+            // history, which is scrubbed separately.
             Self::Block(state, Owner::Chapter(_), _) => {
                 Ok(state::list(store, state.group).await?.last() == Some(&state))
             }
@@ -145,8 +147,8 @@ impl Object {
     }
 }
 
-/// Reads a group's manifest, which then lists the segment with this index. Lost pages on the way to that
-/// segment are stored again.
+/// Reads the part of a group's manifest that lists the segment with this index. If a manifest page on the path to that
+/// segment is lost, it is stored again.
 pub(super) async fn manifest_around(
     store: &Store,
     group: u64,

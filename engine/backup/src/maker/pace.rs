@@ -10,7 +10,7 @@ use foundation::token_bucket::TokenBucket;
 const TOKENS_MAX: u64 = 8;
 /// The number of tokens that a continuous load must leave in the bucket.
 const RESERVED: u64 = 4;
-/// The bytes of stored log that earn a token. They hold one or two thousand transfers.
+/// The bytes of stored log that earn a token. That much log holds one or two thousand transfers.
 const TOKEN_BYTES: u64 = 32 << 10;
 
 pub(super) struct Pace {

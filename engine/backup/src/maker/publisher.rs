@@ -33,7 +33,7 @@ pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infall
     // An estimate of how long the leaders take to upload their logs. Polling the store sooner would
     // find nothing.
     let mut usual = 0;
-    // True from the time when the newest restore point has vanished until there is another.
+    // True if the newest restore point has vanished and no new one has been published since.
     let mut has_gone_back = false;
     loop {
         until(|| (!shared.drafts.borrow().is_empty()).then_some(())).await;
@@ -101,8 +101,8 @@ async fn publish(
     let Some(draft) = drafts.iter().rfind(|draft| behind(draft).is_none()) else {
         return Err(Obstacle::Log(behind(&drafts[0]).unwrap_or(0) as u64));
     };
-    // A leader that has restarted learns of the backup from a barrier, a restore point or a stored snapshot. Until
-    // then it lets the log expire, so an earlier survey may list log that is gone.
+    // A restarted leader learns that a backup exists from a barrier, a restore point or a stored snapshot. Until then
+    // it lets its log expire, so log entries that were listed earlier may be gone.
     if shared.published.get().is_none() {
         let doubtful = |group: &&mut Holdings| group.relies_on_log_from_before(began);
         (groups.iter_mut().filter(doubtful)).for_each(Holdings::survey_again);
@@ -179,7 +179,7 @@ fn unrestorable_group(
     })
 }
 
-/// Returns a group whose stored log has another entry at the index of this draft's barrier.
+/// Returns a group whose stored log has a different entry at the index where this draft expects its barrier.
 async fn foreign_group(
     shared: &MakerState<'_>,
     groups: &mut [Holdings],
@@ -235,8 +235,8 @@ async fn look(
     .await
 }
 
-/// Runs futures concurrently until one fails. Unlike in [`crate::runner::InOrder`], those that have
-/// ended take no room, which matters because most groups need no request at all.
+/// Runs futures concurrently until one fails. Unlike [`crate::runner::InOrder`], it frees a future's slot as soon as
+/// the future ends. That matters because most groups need no request at all.
 async fn run_all<F: Future<Output = Result<(), ObjectError>>>(
     futures: impl Iterator<Item = F>,
 ) -> Result<(), ObjectError> {

@@ -1,7 +1,7 @@
-//! Decides when the backup is [redacted](crate::redaction), and records in the store that it is.
+//! Decides when the backup is [redacted](crate::redaction), and records each completed redaction in the store.
 //!
 //! - An erasure is redacted only after a restore point has included it. Every restore then erases the attachment too.
-//! - A redaction reads much of the backup, so it takes all erasures that have come since the last one.
+//! - A redaction reads much of the backup, so it handles all erasures since the previous redaction in one batch.
 //! - A locked backup is not redacted. Its objects expire when their locks end.
 //! - From a cluster's first erasure on, the old versions that a bucket keeps are deleted as often as a redaction runs.
 
@@ -23,7 +23,7 @@ use crate::redaction::{GroupRedaction, create_empty, delete_old_versions, is_pas
 use crate::restorable::Redaction;
 use crate::retention::period_of;
 
-/// The periods of maintenance between two redactions, which make a day by default.
+/// The number of maintenance periods between two redactions. With the default period, that is one day.
 const PERIODS_BETWEEN: u64 = 24;
 /// The most passes over a group in one redaction.
 const PASSES_MAX: usize = 4;
@@ -100,8 +100,8 @@ async fn keep_redacting(shared: &MakerState<'_>) -> Infallible {
     }
 }
 
-/// Removes erased keys from the backup of each group for which the store has no record that this
-/// was done. Returns false if there is no such group.
+/// Removes the keys of erased attachments from each group's backup, unless the store records that the group is already
+/// redacted. Returns false if no group needed it.
 async fn redact(
     shared: &MakerState<'_>,
     batch: Redaction,

@@ -44,10 +44,10 @@ pub struct Report {
     /// The reason why a versioned bucket may have kept the key of an erased attachment in an old
     /// version.
     pub versions_error: Option<ObjectError>,
-    /// The missing and damaged objects that are known, as far as something still refers to them.
+    /// The objects that are known to be missing or damaged, and that something still refers to.
     pub defects: Vec<ObjectError>,
-    /// While a lost object keeps the newest restore point from being restored, the monotonic time up to
-    /// which changes can still be restored.
+    /// The monotonic time up to which changes can still be restored. It is set only while the newest restore point
+    /// needs a lost object.
     pub(super) restorable_at: Option<i128>,
     /// The newest restore point includes every change that was made before this monotonic time.
     pub(super) complete_at: Option<i128>,
@@ -57,8 +57,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns the nanoseconds of changes that a restore could lose at the monotonic time `now`, or
-    /// `None` if no restore point is known. It stays small while the newest restore point has everything.
+    /// Returns the nanoseconds of changes that a restore could lose at the monotonic time `now`, or `None` if no
+    /// restore point is known.
+    ///
+    /// The age does not grow large while the newest restore point includes every change.
     #[must_use]
     pub fn age(&self, now: u64) -> Option<u64> {
         let complete_at = self.restorable_at.or(self.complete_at)?;

@@ -19,7 +19,7 @@ use crate::moment::StoredMoment;
 use crate::name::Owner;
 use crate::state;
 
-/// The most that a reader reads in one period.
+/// The limits on how much one reader of the scrub reads in one period.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Rate {
     objects: u64,
@@ -37,8 +37,8 @@ const OLDER: Rate = Rate {
 
 /// The shortest pause between two objects, however short the period is.
 const PAUSE_NS_MIN: u64 = SECOND / 50;
-/// The number of one group's older segments, or of older restore points, that are read before the next
-/// group gets its turn.
+/// The number of older segments of one group that are read before the next group gets its turn. Older restore points
+/// are read in batches of the same size.
 const BATCH: usize = 64;
 
 pub(super) async fn run(shared: &MakerState<'_>) -> Infallible {
@@ -59,8 +59,8 @@ async fn repeat<'a>(
     }
 }
 
-/// Reads the newest restore point and what it needs. A pass may take long, so each group is read up to
-/// the restore point that is the newest when its turn comes.
+/// Reads the newest restore point and the objects that it needs. A pass may take long, so each group is read up to the
+/// restore point that is the newest when its turn comes.
 async fn read_newest(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     let (store, cluster) = (&shared.store, shared.settings.source.cluster);
     let mut known = None::<StoredMoment>;
@@ -94,8 +94,8 @@ async fn read_newest(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     Ok(())
 }
 
-/// Reads each group's objects from before its newest stored snapshot, and all restore points. The groups
-/// take turns, so that a long history holds up no other.
+/// Reads all restore points, and each group's objects that are older than its newest stored snapshot. The groups take
+/// turns, so that a group with a long history does not delay the others.
 async fn read_older(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     let store = &shared.store;
     let mut restore_points = newest_moment(store, u64::MAX).await?;
@@ -146,7 +146,7 @@ async fn read_group_from(
     states.retain(|state| next < Some(state.index) && state.index <= index);
     for state in states.into_iter().rev() {
         let mut objects = Object::of_state(store, state).await;
-        // Its chapters are those of the newest stored snapshot, or belong to the old history.
+        // Skip an older snapshot's chapters. They belong to the newest stored snapshot too, or to the old history.
         objects.retain(|object| !matches!(object, Object::Block(_, Owner::Chapter(_), _)));
         read(shared, objects, OLDER).await;
     }
@@ -174,7 +174,7 @@ async fn read(shared: &MakerState<'_>, objects: impl IntoIterator<Item = Object>
             true => object.strict_defect(&shared.store, witness).await,
             false => object.defect(&shared.store).await,
         };
-        // An object about which the store gives no answer waits for the next pass.
+        // If the store does not answer, the object is checked again in the next pass.
         if let Ok(Some(defect)) = found {
             shared.damage.add(object, defect);
         }

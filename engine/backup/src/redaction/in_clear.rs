@@ -1,15 +1,19 @@
-//! Deletes the oldest part of a group's backup, after a period of notice, if that part has an erased attachment from
-//! below format level 7. The replay of such an entry or snapshot needs the text or its key, so neither can be
-//! redacted.
+//! Deletes the oldest part of a group's backup if that part has an erased attachment that was written below format
+//! level 7. The operator gets advance notice.
+//!
+//! An entry or snapshot of that level cannot be redacted, because its replay needs the attachment or the attachment's
+//! key.
 //!
 //! ```text
 //! copy found -> notice stored -> 30 days pass -> restore points, then snapshots, then the log up to a later snapshot are removed
 //! ```
 //!
-//! - The notice's age is that of its object, so a change of the leader neither shortens nor prolongs the time to object.
-//!   A notice that was given under another retention is withdrawn, so a forgotten flag removes nothing without a new one.
+//! - A notice's age is the age of its object in the store, so a change of leader does not change how long the operator
+//!   has to react. A notice is withdrawn when the retention setting changes, so a forgotten flag deletes nothing
+//!   without a new notice.
 //! - Nothing is removed unless a later snapshot is whole, and a restore point follows it.
-//! - The log goes last, so an interrupted removal still finds a copy, and is repeated.
+//! - The log is removed last. So after an interrupted removal the next pass still finds the attachment, and repeats the
+//!   removal.
 
 use cold::kinds::Kind;
 use cold::manifest::Manifest;
@@ -25,7 +29,8 @@ use crate::state;
 const DAY_SECONDS: u64 = 86_400;
 /// The time from a notice to the removal, unless the backup has a retention period.
 const NOTICE_SECONDS: u64 = 30 * DAY_SECONDS;
-/// The last part of that time, in which the cluster is not healthy, so that no operator misses the notice.
+/// The length of the last part of the notice period. The cluster reports itself unhealthy during that part, so that no
+/// operator misses the notice.
 const LAST_CALL_SECONDS: u64 = 7 * DAY_SECONDS;
 
 /// The objects that announce the deletion of the oldest part of one group's backup.
@@ -81,7 +86,7 @@ impl<'a> Notices<'a> {
             return Ok(());
         };
         let manifest = store.manifest(Manifest::empty(group), 0..=base).await?;
-        // A leader compares its own log with the newest stored entry, so that one stays.
+        // Keep the newest stored entry, because a leader compares its own log with that entry.
         let cut = base.min(manifest.last_index().saturating_sub(1));
         if let Some(line) = manifest.holding(cut).filter(|line| cut < line.segment.last) {
             segments::shorten(store, manifest.clone(), *line, cut + 1).await?;

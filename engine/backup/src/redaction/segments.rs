@@ -13,11 +13,11 @@ use super::{Pass, locked};
 use crate::error::ObjectError;
 use crate::runner::Store;
 
-/// The bytes of entries after which the other procedures of the thread get a turn.
+/// The bytes of entries to process before yielding to the thread's other procedures.
 const TURN_BYTES: usize = 4 << 20;
 
-/// Redacts the segments that may have erased keys. For each segment that was read before, `known` says whose
-/// keys it contains.
+/// Redacts the segments that may have erased keys. `known` caches, for each segment that was read before, the owners of
+/// the keys in that segment.
 pub(super) async fn redact_all(
     store: &Store,
     group: u64,
@@ -95,7 +95,7 @@ struct Log<'a> {
 }
 
 impl Log<'_> {
-    /// Replaces a segment if it has erased keys. Returns true if the manifest has another in its place.
+    /// Replaces a segment if it has erased keys. Returns true if the manifest now lists a replacement for the segment.
     async fn redact(&mut self, line: Stored, owners: &mut Owners) -> Result<bool, ObjectError> {
         let (store, segment, name) = (self.store, line.segment, line.segment.object());
         let file = match store.segment(segment).await {
@@ -158,7 +158,7 @@ impl Log<'_> {
         Ok(file)
     }
 
-    /// Fails unless a reader finds all entries of the original in `file`, without their erased keys.
+    /// Fails unless `file` holds all entries of the original segment, without their erased keys.
     async fn compare(
         &self,
         original: &SegmentReader<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! Redacts one stored snapshot, block by block. The blocks that do not change stay in its table.
+//! Redacts one stored snapshot, block by block. Unchanged blocks are reused.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ use crate::state::{Block, File, State};
 /// Retention keeps unreferenced new blocks for twice as long.
 const DURATION_NS_MAX: u64 = GRACE / 2 * 1_000_000_000;
 
-/// Replaces a stored snapshot if it has erased keys. Returns true if the store may have another in its place, and sets
+/// Replaces a stored snapshot if it has erased keys. Returns true if the snapshot may have been replaced. Sets
 /// `keeps_data` if the snapshot has erased data that cannot be redacted.
 pub(super) async fn redact(
     store: &Store,
@@ -99,7 +99,8 @@ async fn redact_file(
     })
 }
 
-/// Stores a new block. A bucket would accept the replacement of a locked stored snapshot, as a version without a lock.
+/// Stores a new block, unless the stored snapshot is locked. The lock must be checked here, because a bucket would
+/// accept a replacement of the locked snapshot as a new, unlocked version.
 async fn put_unless_locked(
     store: &Store,
     state: StateName,

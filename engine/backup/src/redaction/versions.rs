@@ -1,4 +1,5 @@
-//! Deletes what a bucket with versioning keeps of the segments and blocks that the backup no longer refers to.
+//! Deletes the old versions that a versioned bucket keeps of segments and blocks, once the backup no longer refers to
+//! those objects.
 //!
 //! Any of them may have an erased key: a redacted original, a segment that was merged, or a block of a snapshot that was
 //! thinned. The old version of an object that is still referred to stays, because it undoes a wrong deletion.
@@ -42,7 +43,7 @@ impl<'a> Remnant<'a> {
     }
 }
 
-/// Deletes the old versions of unreferenced segments and blocks, as far as they are not locked.
+/// Deletes the old versions of unreferenced segments and blocks, except for locked versions.
 ///
 /// # Errors
 /// Fails if the store cannot be reached or refuses a request. Otherwise it returns the first obstacle, such as a lock,
@@ -69,8 +70,10 @@ pub async fn delete_old_versions(store: &Store) -> Result<(), ObjectError> {
     }
 }
 
-/// Returns the names of those remnants of one group and kind whose objects nothing refers to. Objects beyond the end
-/// of the manifest or after the newest stored snapshot are left out, because their references may have been deleted.
+/// Returns the names of the remnants that belong to unreferenced objects. All remnants are of one group and one kind.
+///
+/// Objects beyond the end of the manifest or after the newest stored snapshot are left out, because their references
+/// may have been deleted.
 async fn unreferenced<'a>(store: &Store, all: &[Remnant<'a>]) -> Result<Vec<&'a str>, ObjectError> {
     let (kind, group, mut referenced) = (all[0].kind, all[0].group, BTreeSet::new());
     let index_of = |one: &Remnant<'_>| match kind {

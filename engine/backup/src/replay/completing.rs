@@ -2,10 +2,12 @@
 //! the object store. That history consists of *chapters*, which hold past transfers, and *volumes*,
 //! which index them.
 //!
-//! A chapter that the store has lost is rebuilt from the log, and a volume's files from the chapters.
-//! If the task that maintains the volumes makes no progress and reports no file as lost, the store's
-//! files are intact but belong to another *timeline*: a cluster whose history has diverged from this
-//! one. The replay then ignores the store's volumes, and if that does not help, its chapters too.
+//! If the store has lost a chapter, the chapter is rebuilt from the log. Lost files of a volume are rebuilt from the
+//! chapters.
+//!
+//! The task that maintains the volumes may get stuck without reporting a lost file. That means that the store's files
+//! are intact but belong to another *timeline*: a cluster whose history has diverged from this one. The replay then
+//! ignores the store's volumes. If that does not help, it ignores the store's chapters too.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,12 +28,12 @@ use crate::old_history::PartReader;
 type Wanted = (Range<u64>, ObjectError);
 
 impl Replay {
-    /// Copies the old history to the archive, or checks that the store has the part that stays there.
-    /// [`Self::advance`] ends with this.
+    /// Copies the old history to the archive, or checks that the store has the part that stays there. [`Self::advance`]
+    /// calls this as its last step.
     ///
     /// # Errors
-    /// Fails with `ChapterLost` if neither the store nor its log has a chapter, and otherwise if the
-    /// store or the archive fails.
+    /// Fails with `ChapterLost` if a chapter is not in the store and cannot be rebuilt from the stored log. Also fails
+    /// if the store or the archive fails.
     pub async fn complete_old_history(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         self.load_saved(files)?;
         if files.copies_old_history {
@@ -86,8 +88,8 @@ impl Replay {
                     return Err(ReplayError::OldHistory { group, file: 0 });
                 }
             };
-            // Reloading restarts the maintenance of index volumes, which then ends its backoff and
-            // forgets the files of another timeline.
+            // Reloading restarts the task that maintains the index volumes. That resets the task's backoff, and makes
+            // it forget the files of another timeline.
             self.reload(files).await?;
             self.load_saved(files)?;
             self.rebuild(files, wanted).await?;

@@ -20,10 +20,10 @@ use crate::error::ObjectError;
 use crate::restorable::Restorable;
 use crate::runner::Store;
 
-/// The nanoseconds between two polls of an archive that is at work.
+/// The nanoseconds between two polls of a busy archive.
 pub(super) const POLL_NS: u64 = 200_000;
 
-/// The steps without a byte after which a state machine is taken to wait for another thread.
+/// After this many steps without output, a state machine is assumed to be waiting for another thread.
 const IDLE_STEPS_MAX: u32 = 1_024;
 
 /// The source and the destination of the replays of one core.
@@ -43,9 +43,10 @@ pub struct Files<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {
-    /// This object is unusable, and its content was made again.
+    /// This object is unusable, and its content was rebuilt.
     PassedOver(ObjectError),
-    /// Neither the store nor its log has these chapters, and the replay is configured to accept that.
+    /// These chapters are not in the store and cannot be rebuilt from the stored log. The replay is configured to
+    /// accept such a loss.
     Lost {
         /// The group whose old history is incomplete.
         group: u64,
@@ -233,7 +234,7 @@ impl<'a> Files<'a> {
         machine.abandon_snapshot();
         check_health(name.group, machine)?;
         if self.archive.has_lost() || machine.hooks().health.is_damaged() {
-            // The state may rest on bytes that the disk or the memory has not returned intact.
+            // The state may have been computed from bytes that the disk or the memory has corrupted.
             return Err(ArchiveError::Missing.into());
         }
         Ok(written?.1)

@@ -18,8 +18,8 @@ use crate::state::{ArchivedFile, ArchivedState, Block, StoredState};
 /// The number of blocks that are downloaded while an earlier one is written.
 const BLOCKS_AT_ONCE: usize = 8;
 
-/// The snapshots of the old cluster are numbered from here on, so that none of them has the name of
-/// the new cluster's first snapshot.
+/// Local files with snapshots of the old cluster are numbered from this value on, so that their names cannot collide
+/// with the name of the new cluster's first snapshot.
 const FIRST_NUMBER: u64 = FIRST_ENTRY.index.0 + 1;
 
 /// Returns a manifest without files for the old cluster's state after the entry `applied`.
@@ -93,7 +93,7 @@ impl Replay {
             ..Self::resume(manifest, self.groups, name.time)
         };
         match self.load_saved(files) {
-            // The file has the bytes that the cluster stored, so the stored snapshot itself is unusable.
+            // The download matches what the cluster stored, so the fault is in the stored snapshot itself.
             Err(ReplayError::File(fault)) if fetched.contains(&fault.name) => {
                 Err(ObjectError::damaged(&name.object(), fault).into())
             }
@@ -112,7 +112,7 @@ impl Replay {
         if let Some(saved) = &self.saved
             && let Err(fault) = restore_one(files.archive, saved, &mut *machine, &mut |_| {})
         {
-            // The file is intact if the state machine refuses its content.
+            // If the state machine has refused the file's content, the file itself is intact and must not be deleted.
             check_health(self.group, &*machine)?;
             *self = Self::new(self.group, self.groups);
             return Err(discard(files, fault));

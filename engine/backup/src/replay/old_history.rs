@@ -1,7 +1,7 @@
-//! Executes a replayed state machine's requests for the files of its old history, as a running node
-//! does. The state machine's *volume maintenance*, the task that builds the indexes (volumes) of old
-//! history, fetches and verifies the files that the local disk lacks. It treats the backup as an object
-//! store that the cluster used before.
+//! Executes a replayed state machine's requests for the files of its old history, as a running node does.
+//!
+//! The state machine's *volume maintenance*, the task that builds the indexes (volumes) of old history, fetches and
+//! verifies the files that the local disk lacks. That task treats the backup like a cluster's previous object store.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -29,7 +29,8 @@ const STEP_BYTES: usize = 256 << 10;
 /// whenever it finds files of a cluster whose history has diverged from this one.
 const IDLE_NS_MAX: u64 = 5_000_000_000;
 
-/// The most that one poll counts towards `IDLE_NS_MAX`, in case the process was suspended.
+/// The most nanoseconds that one poll adds to the idle time. The cap keeps a suspended process from reaching
+/// `IDLE_NS_MAX` at once.
 const IDLE_NS_OF_POLL: u64 = 50_000_000;
 
 /// The store's files that volume maintenance may use.
@@ -246,8 +247,8 @@ impl FileRequests {
 }
 
 impl Files<'_> {
-    /// Copies all of a state's old history to the archive, as far as that is possible with the store's
-    /// files that `Trust` permits.
+    /// Copies as much of a state's old history to the archive as possible. Of the store's files, it uses only those
+    /// that `Trust` permits.
     pub(super) async fn copy_old_history(
         &mut self,
         group: u64,

@@ -2,8 +2,8 @@
 //! stored log from the newest base snapshot before the chapter.
 //!
 //! - A chapter depends only on the log, so the result has the bytes of the lost file.
-//! - Only the log from that base to the chapter's last row is needed, and no restore point.
-//! - The replay is kept, so that several lost chapters in a row cost one pass over the log.
+//! - It needs only the log from that base to the chapter's last row. It needs no restore point.
+//! - The replay's state is kept between calls, so that several consecutive lost chapters cost one pass over the log.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -25,10 +25,11 @@ use crate::runner::Store;
 /// The number of chapters after which a rebuilder with an archive of its own deletes the older ones.
 const CHAPTERS_KEPT: u64 = 256;
 
-/// The replay that makes the lost chapters of one group from one store.
+/// A replay that rebuilds one group's lost chapters from one store.
 pub struct Rebuilder {
     replay: Replay,
-    /// The cluster whose stored snapshots may be bases, or `None` if the caller verifies the chapters anyway.
+    /// The cluster whose stored snapshots the replay may start from. `None` allows any cluster, for a caller that
+    /// verifies the chapters itself.
     cluster: Option<u64>,
     /// The time after which the stored log diverges from the history to which the chapters belong.
     until: u64,
@@ -70,10 +71,10 @@ impl Rebuilder {
         }
     }
 
-    /// Makes the chapter with this number in the archive, and returns it.
+    /// Rebuilds the chapter with this number in the archive, and returns it.
     ///
     /// # Errors
-    /// Fails with `Gap` or with a lost object if the store lacks what the chapter is rebuilt from. Also
+    /// Fails with `Gap` or with a lost object if the store lacks the snapshot or the log that the chapter needs. Also
     /// fails if the store or the archive fails.
     pub async fn chapter(
         &mut self,

@@ -1,5 +1,5 @@
-//! Restores a group that was split off another to a time before its first stored snapshot, by replaying
-//! the logs of its ancestors and repeating the splits.
+//! Restores a group that a split created, for times before the group's first stored snapshot. It replays the logs of
+//! the group's ancestors and repeats the splits.
 
 use machine::ids::Index;
 use shard::group::chapter_list::ChapterList;
@@ -8,7 +8,8 @@ use super::{FIRST_ENTRY, Files, Replay, ReplayError};
 use crate::catalog::GroupRoute;
 
 impl GroupRoute {
-    /// Returns the group with whose base the replay of `group` begins, and its route.
+    /// Returns the group at which the replay of `group` begins, and that group's route. It is `group` itself or one of
+    /// its ancestors.
     pub(super) fn root(&self, group: u64) -> (u64, &Self) {
         self.origin
             .as_deref()
@@ -17,7 +18,8 @@ impl GroupRoute {
 }
 
 impl Replay {
-    /// Replays the ancestors on a route until the state is the group's own, or has the last chapter that is wanted.
+    /// Replays the logs of the group's ancestors along a route. It stops when the state belongs to the group itself, or
+    /// when the last wanted chapter has been written.
     pub(super) async fn pass_splits(
         &mut self,
         files: &mut Files<'_>,

@@ -17,7 +17,7 @@ use crate::state::BLOCK_BYTES;
 const PROGRESS_FILE: u64 = INDEX_FILES;
 
 impl Replay {
-    /// Removes the chapters that have become old history and that the store has.
+    /// Removes from the archive each chapter that has become old history, if the store has a copy.
     pub(super) async fn trim_stored(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         let (group, end) = (self.group, self.chapters.listed().0);
         let mut first = self.trimmed.unwrap_or(end);
@@ -46,7 +46,7 @@ impl Replay {
         files.archive.evict(files.store.now(), progress);
     }
 
-    /// Removes the old chapters that come after the state.
+    /// Removes the chapters of old history that are newer than the state. A replay to a later time has left them.
     pub(super) async fn trim_later(&self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         for name in (self.chapters.end()..).map(|number| chapter_name(self.group, number)) {
             if !files.holds(name).await? {

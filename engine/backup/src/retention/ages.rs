@@ -1,4 +1,4 @@
-//! Computes the age of a group's time for retention, so that a wrong clock cannot increase it.
+//! Computes how old a group's timestamp is, for retention. A wrong clock cannot make the timestamp look older.
 //!
 //! If a node's clock jumps ahead, the group's time follows it, and so does the clock of a store that
 //! is a local folder. But the restore point maker also has a monotonic clock. If the group's time has
@@ -25,19 +25,20 @@ const GAIN_MAX: u64 = MINUTE;
 /// Detects leaps (forward jumps) of the group's time against the maker's monotonic clock.
 #[derive(Default)]
 pub(crate) struct LeapWatch {
-    /// The smallest value of the group's time minus the monotonic time since the last leap.
+    /// The minimum, since the last leap, of the difference between the group's time and the monotonic time.
     lead: Option<i128>,
 }
 
 impl LeapWatch {
-    /// Creates the detector for a maker that finds this newest restore point at the monotonic time `now`.
+    /// Creates the detector. `newest` is the time of the newest restore point that the maker found in the store, and
+    /// `now` is the monotonic time.
     pub(crate) fn after(newest: Option<u64>, now: u64) -> Self {
         let lead = newest.map(|time| i128::from(time) - i128::from(now));
         Self { lead }
     }
 
-    /// Stores the leap before a restore point, if there is one. `now` is the monotonic time at which
-    /// the restore point was drafted.
+    /// Stores a leap if the group's time has jumped since the previous restore point. `now` is the monotonic time at
+    /// which the restore point was drafted.
     pub(crate) async fn pass(
         &mut self,
         store: &Store,

@@ -16,7 +16,7 @@ use crate::name::{Owner, StateName, states_of};
 use crate::runner::{InOrder, Store};
 use crate::state::StoredState;
 
-/// Extends the locks that end soon on these stored snapshots and on the log after index `after`.
+/// Extends each lock that ends soon, for these stored snapshots and for the log after index `after`.
 pub(super) async fn extend(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -69,8 +69,8 @@ pub(crate) async fn extend_longest(store: &Store, period_seconds: u64) -> Result
     let eighths =
         |count: u64| (store.second()).saturating_add(period_seconds.saturating_mul(count) / 8);
     let (soon, until) = (eighths(17), eighths(20));
-    // The object `owner` is locked last, because its lock stands for those of the objects in the
-    // directories: they are extended only if that lock ends soon.
+    // Lock the object `owner` last. Its lock serves as the marker for the objects in the directories: their locks are
+    // extended only if the lock of `owner` ends soon.
     let owner = Kind::Owner.row().place;
     for row in TABLE.iter().rev().filter(|row| row.lock == Lock::Longest) {
         let is_single = row.rest.is_empty();
@@ -95,7 +95,7 @@ pub(crate) async fn extend_longest(store: &Store, period_seconds: u64) -> Result
     Ok(())
 }
 
-/// Returns whether an object could be locked, and is not locked beyond this Unix time in seconds.
+/// Returns whether an object supports locks, and has no lock that lasts beyond this Unix time in seconds.
 async fn ends_by(store: &Store, name: String, second: u64) -> Result<bool, ObjectError> {
     match store
         .perform(Task::LockOf {
@@ -109,7 +109,7 @@ async fn ends_by(store: &Store, name: String, second: u64) -> Result<bool, Objec
     }
 }
 
-/// Locks those of `others` that exist and then `last`, whose lock thus proves that all are locked.
+/// Locks each existing object in `others`, and then `last`. A lock on `last` thus proves that all are locked.
 async fn lock_all(
     store: &Store,
     last: String,

@@ -1,8 +1,9 @@
 //! The records of damaged objects, which keep retention from relying on them.
 //!
-//! Retention only lists objects, so a damaged one looks intact to it. It would then remove the stored
-//! snapshot that has repaired the backup. A record is an empty object whose name has that of the damaged
-//! one. It is never removed, because a needless record only keeps a stored snapshot and a restore point.
+//! Retention only lists objects, so a damaged one looks intact to it. Retention would then remove the newer stored
+//! snapshot that has repaired the backup. A record is an empty object whose name contains the damaged object's name.
+//! Records are never removed, because a needless record costs only one extra stored snapshot and one extra restore
+//! point.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ use crate::runner::{InOrder, Store};
 /// The number of groups whose logs are checked concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// Returns the interval in which one restore point of this age is kept.
+/// Returns the spacing at which restore points of this age are kept: one in each interval of this length.
 const fn interval(age: u64) -> u64 {
     match age {
         0..HOUR => 1,
@@ -95,7 +95,7 @@ pub(super) async fn times_upto(
     Ok(times)
 }
 
-/// Removes some of the probes of the store's clock that their writers have left behind.
+/// Removes some leftover clock probes, the empty objects that nodes write to read the store's clock.
 async fn remove_probes(store: &Store, policy: Policy) -> Result<(), ObjectError> {
     let (mut probes, _) = store.list(Kind::ClockProbe.row().place, "").await?;
     probes.retain(|probe| probe.written.saturating_add(HOUR / SECOND) < store.second());

@@ -1,4 +1,4 @@
-//! Thins and expires the stored snapshots of one group, and removes the blocks that no stored snapshot names.
+//! Thins and expires the stored snapshots of one group, and removes the blocks that no stored snapshot references.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,8 +21,10 @@ use crate::state::{self, BLOCK_BYTES, REDACTED_COPY_MIN, StoredState};
 /// The number of newest stored snapshots that are not thinned.
 const NEWEST_KEPT: usize = 2;
 
-/// Returns the longest interval in which only one stored snapshot is kept. The log expires in steps of this
-/// length, so it is a small part of the kept period. Each interval is a multiple of the shorter ones.
+/// Returns the longest spacing at which thinning keeps stored snapshots.
+///
+/// The log expires in steps of this length, so the length is a small fraction of the kept period. Each spacing is a
+/// multiple of the shorter ones.
 fn longest_interval(policy: Policy) -> u64 {
     let Some(period) = period_of(policy) else {
         return MONTH;
@@ -31,7 +33,7 @@ fn longest_interval(policy: Policy) -> u64 {
     intervals.find(|one| *one <= period / 4).unwrap_or(1)
 }
 
-/// Returns the interval in which one stored snapshot of this age is kept.
+/// Returns the spacing at which stored snapshots of this age are kept: one in each interval of this length.
 fn interval(age: u64, policy: Policy) -> u64 {
     longest_interval(policy).min(match age {
         0..DAY => HOUR,
@@ -106,8 +108,10 @@ pub(crate) async fn thin_group_with_grace(
     Ok(expires_upto)
 }
 
-/// Finds the oldest stored snapshot after the index `upto` that can be the base of all later times, and removes the restore
-/// points and the group's stored snapshots before it. Returns its index, or `None` if there is no such snapshot yet.
+/// Finds the oldest stored snapshot after the index `upto` from which all later times can be restored.
+///
+/// Removes the restore points and the group's stored snapshots that precede this snapshot. Returns the snapshot's
+/// index, or `None` if there is no such snapshot yet.
 pub(crate) async fn remove_before_base(
     store: &Store,
     group: u64,
@@ -130,7 +134,7 @@ pub(crate) async fn remove_before_base(
         let older = states.iter().filter(|older| **older < state);
         let names = (times.into_iter().map(name::moment)).chain(older.map(|older| older.object()));
         remove_all(store, names.collect(), Policy::Keep).await?;
-        // The group's leader may have thinned this snapshot, because it had just seen the older ones.
+        // Check that the snapshot still exists. The group's leader may have thinned it, relying on the older snapshots.
         let first = state::list(store, group).await?.first().copied();
         return Ok((first == Some(state)).then_some(state.index));
     }
@@ -194,9 +198,10 @@ async fn is_past_a_needed_split(
     Ok(false)
 }
 
-/// Returns whether the store has each of a snapshot's old chapters (files of past transfers) that could
-/// still be rebuilt from the log before the snapshot. Earlier chapters are not checked, because
-/// expiring that log cannot make their loss worse.
+/// Returns whether the store has every old chapter (file of past transfers) that the log before a snapshot could still
+/// rebuild.
+///
+/// Earlier chapters are not checked, because expiring that log cannot make their loss worse.
 async fn has_old_history(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -243,9 +248,10 @@ async fn has_chapters(
     }))
 }
 
-/// Removes the blocks of snapshots that are past the grace period and that none of `states` names.
-/// Blocks from the newest stored snapshot's index on stay, because a resumed upload may use them.
-/// No upload can use those that a redaction has replaced.
+/// Removes the snapshot blocks that are past the grace period, unless one of `states` references them.
+///
+/// Blocks at or after the newest stored snapshot's index are kept, because a resumed upload may use them. Blocks that a
+/// redaction has replaced are the exception, because no upload can use them.
 async fn remove_blocks(
     store: &Store,
     group: u64,
@@ -269,8 +275,8 @@ async fn remove_blocks(
     let mut doomed = Vec::new();
     for (index, mut blocks) in by_index {
         for state in states.iter().filter(|state| state.index == index) {
-            // Unreferenced blocks at the index of a stored snapshot are rare, unless it is redacted. So
-            // otherwise its table of blocks is read only during the first day after their grace period.
+            // A stored snapshot rarely has unreferenced blocks at its index, unless it was redacted. So the block table
+            // of an unredacted snapshot is read only during the first day after the grace period.
             let day_ago = now.saturating_sub(DAY / SECOND);
             if (blocks.iter()).all(|block| block.written + grace < day_ago && !is_redacted(block)) {
                 blocks.clear();
@@ -282,7 +288,8 @@ async fn remove_blocks(
                     let named = named.map(|(owner, block)| block.object(group, owner));
                     let named = BTreeSet::from_iter(named);
                     blocks.retain(|block| !named.contains(&block.name));
-                    // A redaction may be about to name its new blocks, however short the grace period is.
+                    // A redaction may be about to reference its new blocks, so keep them even if the grace period is
+                    // short.
                     blocks.retain(|block| !is_redacted(block) || block.written + GRACE < now);
                 }
                 Err(error) if error.is_permanent() => blocks.clear(),

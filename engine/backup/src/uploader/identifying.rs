@@ -19,7 +19,7 @@ impl<S: ObjectStore> Uploader<S> {
         }
     }
 
-    /// Sends the store's status to each core that has requested it and has an older one.
+    /// Sends the store's status to each core that has requested it, unless that core already has the current status.
     pub(super) fn report_standing(&mut self, now: u64) {
         let mut standing = self.expectation.standing(now);
         standing.chores_every = self.maintenance_every;

@@ -1,4 +1,5 @@
-//! The uploader's part in old history: it stores a leader's files, and reads parts for any replica.
+//! The uploader's work on old history. It stores a leader's files of old history, and reads parts of those files for
+//! any replica.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -27,8 +28,8 @@ pub(super) struct PreviousStore<S> {
     runner: Runner<S>,
     reader: PartReader,
     reads: Queue,
-    /// The running check whether this store has a backup of the cluster. A new cluster does not
-    /// begin before it has ended.
+    /// The running check whether this store has a backup of the cluster. A new cluster waits for this check before it
+    /// starts.
     search: Option<Procedure<'static, Result<StoredHistory, ObjectError>>>,
     /// The monotonic time at which the next search begins, while one is needed.
     search_at: Option<u64>,
@@ -44,8 +45,8 @@ impl<S> PreviousStore<S> {
 }
 
 impl<S: ObjectStore> PreviousStore<S> {
-    /// Checks whether this store has a backup of a cluster with this number, and passes the result
-    /// to a new node that waits to begin the cluster.
+    /// Checks whether this store has a backup of a cluster with this number, and passes the result to a new node, which
+    /// needs it before it starts the cluster.
     fn look_for_history(&mut self, expectation: &Expectation, now: u64, wall: u64) {
         if self.search_at.take_if(|at| *at <= now).is_some()
             && expectation.node_founding().id() == 0

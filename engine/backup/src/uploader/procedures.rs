@@ -34,7 +34,7 @@ pub(super) enum Done {
     OldUpload(u64, Result<(), ObjectError>),
 }
 
-/// A queue of procedures, each with its group, of which only the first ones run.
+/// A queue of procedures, each with its group. Only the procedures at the front of the queue run.
 pub(super) struct Queue {
     procedures: VecDeque<(u64, Procedure<'static, Done>)>,
     at_once: usize,
@@ -144,7 +144,7 @@ impl<S: ObjectStore> Uploader<S> {
         });
     }
 
-    /// Lets none of the group's log expire until retention has said how much may.
+    /// Keeps the group's whole log from expiring until retention has computed how much may expire.
     fn keep_for_backup(&mut self, group: u64) {
         let kept = self.groups.entry(group).or_default();
         if !std::mem::replace(&mut kept.has_backup, true) {

@@ -1,4 +1,4 @@
-//! Reads the end of a group's stored log, with which a new leader compares its own.
+//! Reads the end of a group's stored log, so that a new leader can compare it with its own log.
 
 use cold::manifest::Manifest;
 use shard::group::receipt::Receipt;
@@ -12,7 +12,7 @@ use crate::state;
 /// The number of segments that are tried, newest first, until one can be read.
 const SEGMENTS_TRIED: usize = 3;
 
-/// Returns the end of the stored log, and the newest manifest. `known` is an earlier one.
+/// Returns the end of the stored log, and the newest manifest. `known` is an earlier version of the manifest.
 pub(super) async fn survey(
     store: &Store,
     known: Manifest,

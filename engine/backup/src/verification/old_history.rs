@@ -1,9 +1,9 @@
 //! Verifies a group's old history: that the store has each file, and that each is the right one.
 //!
-//! These files are *chapters*, which hold past transfers, and *volumes*, which form a tree of indexes
-//! over the chapters. A stored snapshot has no table of them. Its snapshot file says which chapters
-//! there are, and the volumes' head files in the store say which volumes there are. A chain of
-//! checksums ties all of them to the stored snapshot's own chapters.
+//! These files are *chapters*, which hold past transfers, and *volumes*, which form a tree of indexes over the
+//! chapters. A stored snapshot does not list these files. Its snapshot file says which chapters there are, and the
+//! volumes' head files in the store say which volumes there are. A chain of checksums ties all of them to the stored
+//! snapshot's own chapters.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::old_history::PartReader;
 use crate::runner::{InOrder, Store};
 use crate::state::StoredState;
 
-/// The number of missing files of one group that are named. The rest are only counted.
+/// The most missing files of one group that are reported by name. The rest are only counted.
 const NAMED_MAX: u64 = 1_000;
 
 /// The chapters of a group's stored snapshots. Each has its link in the chain of checksums, if its
@@ -150,7 +150,7 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Finds by bisection the stored snapshots that are older than the last acceptance of a loss.
+    /// Finds, by bisection, the stored snapshots that were taken before an operator last accepted a loss.
     async fn find_outdated(
         &mut self,
         states: &[StateName],
@@ -168,8 +168,8 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Returns a stored snapshot's first chapter, and the order of its chapters if it has old
-    /// history and its snapshot file can be read.
+    /// Returns a stored snapshot's first chapter. Also returns the order of its chapters, if the snapshot has old
+    /// history and its file can be read.
     async fn chapter_order(
         &self,
         name: StateName,
@@ -343,7 +343,7 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Returns what was read. An object that is lost or whose key is gone becomes a defect.
+    /// Unwraps the result of a read. If the object is lost or its key is gone, it records a defect instead.
     fn keep<T>(&mut self, read: Result<T, ObjectError>) -> Result<Option<T>, ObjectError> {
         self.report_progress();
         match read {
@@ -375,7 +375,7 @@ async fn read(
     Ok(hash.map_or(Content::Bytes(bytes), Content::Sealed))
 }
 
-/// Returns the chapters and volume heads that are intact, but do not belong under their names.
+/// Returns the chapters and volume heads that are intact, but are stored under the wrong name.
 ///
 /// It follows the chain of checksums backwards from the chapters that stored snapshots list. Where
 /// a lost chapter breaks that chain, the heads of the volumes link both sides.

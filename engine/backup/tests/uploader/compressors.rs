@@ -134,7 +134,7 @@ fn two_leaders_that_merge_the_same_segments_leave_one_file_with_all_entries() {
     assert!(has_merged_twice);
 }
 
-/// Creates the objects of one leader's store in another's, unless they exist there.
+/// Copies the objects of one leader's store into another leader's store, unless they exist there.
 fn copy_objects(from: &mut Leader, to: &mut Leader) {
     for (name, bytes) in from.uploader.objects().objects() {
         let (name, pieces) = (name.to_owned(), vec![bytes.clone()]);

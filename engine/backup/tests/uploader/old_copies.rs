@@ -1,4 +1,4 @@
-//! The copies of the blocks of old history, which replace those that the store has damaged.
+//! Tests that a damaged block of old history is stored again as a new copy.
 
 use backup::name::history_block;
 use backup::state::BLOCK_BYTES;

@@ -1,7 +1,7 @@
 //! The in-memory index over a block of 4,096 rows that have not been written to a chapter file yet.
 //!
-//! The first 10 bits of a key divide the entries into 1,024 groups, each of which is in the order of
-//! the positions. An entry has 32 bits: the key's other 20 bits and the 12-bit position.
+//! The first 10 bits of a key divide the entries into 1,024 groups. Within a group, the entries are sorted by row
+//! position. An entry has 32 bits: the key's other 20 bits and the 12-bit position.
 
 use rows::prefetch::prefetch;
 
