@@ -79,7 +79,7 @@ struct Report {
 
 /// A split-off group in a report. A node of format level 6 would read these fields as two (parent, child) pairs.
 ///
-/// It ignores both pairs, because it requires the child's number to be greater than the parent's.
+/// It ignores both pairs, because in neither pair is the second number greater than the first.
 #[derive(Clone, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Held {

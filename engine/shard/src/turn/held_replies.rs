@@ -48,7 +48,7 @@ pub(crate) fn lacks_sites(
                 .into()
 }
 
-/// Returns the number of sites at which a leader can now have an entry stored.
+/// Returns the number of sites to which a leader can currently replicate an entry.
 pub(crate) fn live_sites(leader: &Replica, placements: &Placements) -> usize {
     let live = leader
         .raft
@@ -57,8 +57,10 @@ pub(crate) fn live_sites(leader: &Replica, placements: &Placements) -> usize {
     placements.count_sites(leader.raft.id(), live.map(|peer| peer.node))
 }
 
-/// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that
-/// have waited `timeout` nanoseconds, exceed the limits, or whose group this node no longer leads.
+/// Sends the held replies whose entries have enough copies.
+///
+/// Answers "unavailable" instead if a reply has waited `timeout` nanoseconds, if it exceeds the limits, or if this node
+/// no longer leads its group.
 pub(crate) fn release(
     replies: &mut Replies,
     groups: &Groups,

@@ -32,8 +32,8 @@ pub(crate) const UNASKED: PersistSeq = PersistSeq(0);
 pub(crate) struct WriteQueue {
     jobs: VecDeque<Job>,
     written: VecDeque<Written>,
-    /// The groups whose hard state must be rewritten for another reason than a new term or vote,
-    /// such as a new snapshot.
+    /// The groups whose hard state must be rewritten for a reason other than a new term or vote, such as a new
+    /// snapshot.
     notes: VecDeque<u32>,
     /// The rewritten hard states that are not durable yet, each as its log position, the group's
     /// slot and the index of its base snapshot.
@@ -122,8 +122,8 @@ impl WriteQueue {
         }
     }
 
-    /// Returns the next group whose rewritten hard state is durable up to `watermark`, with the
-    /// index of its base snapshot.
+    /// Returns the next group whose rewritten hard state has become durable, with the index of its base snapshot.
+    /// `watermark` is the position up to which the log is durable.
     pub(crate) fn noted(&mut self, watermark: Lsn) -> Option<(u32, Index)> {
         if self.noted.front()?.0 > watermark {
             return None;
@@ -292,8 +292,8 @@ impl Job {
             );
             let written = wal.append(&hard_state_record(replica, scratch));
             if written.is_err() {
-                // Restore the old value, so that a hard state which is rewritten meanwhile does not
-                // contain a vote whose own write still waits.
+                // Restore the old value. Otherwise a hard state that is rewritten meanwhile would contain a vote whose
+                // own write is still queued.
                 replica.recorded = before;
             }
             self.lsn = written?;
@@ -382,8 +382,8 @@ mod tests {
     use crate::group::hard_state::HardStateRecord;
     use crate::group::window::Window;
 
-    /// Returns a replica that has just received entry 1 from a leader that reports it as committed.
-    /// The entry is not in its log yet.
+    /// Returns a replica that has just received entry 1, which its leader reports as committed. The entry is not in the
+    /// replica's log yet.
     fn with_one_committed_entry() -> Replica {
         let membership =
             Membership::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).expect("three voters");

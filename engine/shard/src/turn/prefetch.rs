@@ -1,8 +1,7 @@
 //! The prefetch stage, in which a leader proposes the writes that had to wait for old history (past
 //! transfers that are not in memory). It also moves the horizon, the row at which old history ends.
 //!
-//! - For every write, old history is searched up to the highest horizon that an earlier log entry
-//!   sets.
+//! - For every write, the leader searches old history up to the highest horizon that any earlier log entry sets.
 //! - A write that waits for the disk holds up only later writes of its own client.
 //! - A write that would wait for a store or a peer is *deferred*: it is refused as "busy" while its
 //!   pages are fetched, so that its client can send other payments meanwhile.
@@ -41,8 +40,8 @@ fn show_tail(replica: &mut Replica) {
     }
 }
 
-/// Begins the prefetch of a write on the leader. Returns the write if it needs no old history,
-/// `None` if it waits, and otherwise the status of its refusal.
+/// Begins the prefetch of a write on the leader. Returns the write if it needs no old history, `None` if the write must
+/// wait, or an error status if the write is refused.
 #[inline]
 pub(crate) fn begin(
     replica: &mut Replica,
@@ -180,7 +179,7 @@ pub(crate) fn is_due(replica: &Replica) -> bool {
     replica.prefetches.parked.iter().any(may_go) || due_horizon(replica).is_some()
 }
 
-/// Returns why the read or the prefetch with this progress is unfinished.
+/// Returns what an unfinished read or prefetch is waiting for, given its progress.
 pub(crate) fn wait_of(machine: &dyn StateMachine, progress: &QueryProgress) -> Wait {
     machine
         .old_history()

@@ -1,11 +1,11 @@
-//! Provides the payloads of packed entries as their clients sent them, so that the apply stage seldom has
-//! to unpack one.
+//! Prepares the unpacked payloads of packed entries in advance, so that the apply stage seldom has to unpack one.
 //!
-//! A leader keeps the payload that it has packed. A follower offers a large entry to a worker, which
+//! A leader keeps the original of each payload that it packs. A follower offers a large entry to a worker, which
 //! unpacks it on an idle processor while the entry waits for its quorum.
 //!
 //! - The core never waits for the worker. If no payload is ready, it unpacks the entry itself.
-//! - An entry is recognised by the address of its packed bytes, which stay allocated while it is listed.
+//! - The prepared entries are kept in a list. An entry is identified by the address of its packed bytes, which stay
+//!   allocated while the entry is listed.
 //! - Few entries are listed, and none for long, because they keep receive buffers in use.
 
 use std::collections::VecDeque;
@@ -17,13 +17,14 @@ use wal::archive::Work;
 
 use crate::group::entry::Entry;
 
-/// The maximum number of listed entries.
+/// The maximum number of entries in the list of prepared entries.
 const LISTED_MAX: usize = 16;
 /// The maximum number of buffers for the worker, which also limits its queue.
 const JOBS_MAX: usize = 8;
 /// The size in bytes from which unpacking a payload takes several times as long as waking the worker.
 const OFFERED_BYTES_MIN: usize = 512 * 1024;
-/// The time after which a listed entry is dropped, in nanoseconds. It may never be applied.
+/// The time after which a prepared entry is dropped from the list, in nanoseconds. The limit is needed because the
+/// entry may never be applied.
 const LISTED_NS: u64 = 1_000_000_000;
 
 /// The payloads that one core has prepared for entries which it has yet to apply.
@@ -58,7 +59,7 @@ struct Job {
 }
 
 impl Preparation {
-    /// Keeps the payload from which a leader has made `packed`, if there is room.
+    /// Keeps the original payload that a leader has packed into `packed`, if there is room.
     pub(crate) fn keep(&mut self, packed: &Bytes, plain: Bytes, now: Time) {
         if self.listed.len() < LISTED_MAX {
             self.list(packed, Plain::Kept(plain), now);
@@ -95,7 +96,7 @@ impl Preparation {
         }
     }
 
-    /// Passes an entry's payload to `read`, as its client has sent it.
+    /// Calls `read` with an entry's unpacked payload, exactly as the client sent it.
     #[inline]
     pub(crate) fn with_plain<T>(&mut self, entry: &Entry, read: impl FnOnce(&[u8]) -> T) -> T {
         let listed = self.position(entry).and_then(|at| self.listed.remove(at));
@@ -136,7 +137,7 @@ impl Preparation {
         Some(Arc::clone(job))
     }
 
-    /// Ends a job. Returns true if the worker has finished it, and `room` then has its payload.
+    /// Ends a job. Returns true if the worker has finished the job, in which case `room` holds the unpacked payload.
     fn take_back(&mut self, job: &Mutex<Job>) -> bool {
         let Ok(mut job) = job.try_lock() else {
             return false;

@@ -19,7 +19,7 @@ use crate::turn::Turn;
 use crate::turn::decide;
 use crate::turn::persist::Persisted;
 
-/// The minimum delay before a deadline that has nearly come is checked again, in nanoseconds.
+/// The minimum delay before an imminent deadline is checked again, in nanoseconds.
 const LOOK_AGAIN_NS: u64 = 1_000_000;
 
 /// The wall-clock deadlines at which the state machines of one shard have operations due, by slot.
@@ -74,8 +74,8 @@ impl Turn {
         self.write_queue.is_clear() && self.storage != Persisted::Full
     }
 
-    /// Proposes the scheduled operations that are due in the groups that this node leads. Unless the
-    /// log `has_room` in this turn, they are postponed.
+    /// Proposes the scheduled operations that are due in the groups that this node leads. If `has_room` is false, the
+    /// log is busy in this turn and the operations are postponed.
     pub(crate) fn pulse(
         &mut self,
         groups: &mut Groups,

@@ -175,7 +175,8 @@ fn offer_session(
     if replica.raft.role() != Role::Leader {
         replies.refuse(connection, head, Status::NotLeader, leader);
     } else {
-        // A leader that is behind might offer a session that this client's identity has had before.
+        // Only a caught-up leader offers a session. A lagging one might offer a session that this client identity
+        // already had.
         let offer = replica.is_caught_up().then_some(session_number(session, 0));
         replies.refuse_as_busy(connection, head, leader, offer.unwrap_or(0));
     }
@@ -210,8 +211,10 @@ fn queue(
     Ok(())
 }
 
-/// Returns whether the state machine's backlog is at its limit. A write that waits for that can be queued, unlike one
-/// for which the state machine is busy for another reason.
+/// Returns whether the state machine's backlog of unwritten state is at its limit. If that is why the state machine is
+/// busy, a write can be queued.
+///
+/// If it is busy for any other reason, the write cannot.
 fn awaits_chapter(replica: &Replica) -> bool {
     let (backlog, limit) = replica.machine.backlog();
     limit > 0 && backlog >= limit

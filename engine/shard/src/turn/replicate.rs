@@ -111,8 +111,8 @@ pub(crate) fn pack_message(
     Packed::Done
 }
 
-/// Encodes one message and adds it with its entries to the peer's envelope, or to a new envelope if
-/// that is full.
+/// Encodes one message and adds it with its entries to the peer's envelope, or to a new envelope if the current one is
+/// full.
 pub(crate) fn pack_append(
     peer: &mut Peer,
     group: GroupId,
@@ -129,8 +129,8 @@ pub(crate) fn pack_append(
     peer.packet = packet;
 }
 
-/// Adds an already encoded packet with its entries to the peer's envelope, or to a new envelope if
-/// that is full.
+/// Adds an already encoded packet with its entries to the peer's envelope, or to a new envelope if the current one is
+/// full.
 pub(crate) fn push_packet(
     peer: &mut Peer,
     group: GroupId,

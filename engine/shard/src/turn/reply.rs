@@ -1,4 +1,5 @@
-//! The reply stage, which sends results to the clients and keeps their timestamps until they have left.
+//! The reply stage, which sends results to the clients and keeps each request's timestamps until its reply has been
+//! sent.
 //!
 //! - A client that does not read its replies is disconnected when its send queue is full.
 //! - A request counts against its connection's limit until its reply is handed to the transport.
@@ -37,8 +38,8 @@ pub(crate) struct Replies {
     pub(crate) damaged: Option<GroupId>,
 }
 
-/// A reply that is held back until its entry has as many copies as the client demands, at as many
-/// sites as the state machine demands.
+/// A reply that is held back until its entry has enough copies. The client may demand a number of copies, and the state
+/// machine may demand a number of sites.
 #[derive(Debug)]
 pub(crate) struct HeldReply {
     pub(crate) group: GroupId,
@@ -85,7 +86,8 @@ impl Position {
 }
 
 impl Replies {
-    /// Withholds all replies if this replica's state machine has found damage or has failed, and returns whether it has.
+    /// Returns whether this replica's state machine has found damage or has failed. If so, all replies are withheld
+    /// from now on.
     #[inline]
     pub(crate) fn look_for_damage(&mut self, replica: &Replica) -> bool {
         let health = replica.machine.hooks().health;
@@ -182,8 +184,8 @@ impl Replies {
         self.queue_refusal(connection, reply, status);
     }
 
-    /// Refuses a write that needs old history from a store or a peer, or more sites than are alive; see
-    /// [`ReplyHead::is_deferred`].
+    /// Refuses a write for now, because it needs old history from a store or a peer, or copies at more sites than are
+    /// alive; see [`ReplyHead::is_deferred`].
     pub(crate) fn defer(
         &mut self,
         connection: ConnectionId,

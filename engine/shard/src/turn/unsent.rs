@@ -1,5 +1,5 @@
-//! Counts the reports and the replies with log entries that the transport has not sent yet, so that a
-//! client cannot fill the memory by never reading them.
+//! Counts the large replies (reports and log entries) that the transport has not sent yet, so that a client cannot fill
+//! the memory by never reading them.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ struct Reply {
 /// One core's reports and replies with log entries that the transport has not sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Unsent {
-    /// The replies by their tokens, which is the order in which they were made.
+    /// The replies by token. Tokens grow in the order in which the replies were made.
     replies: BTreeMap<u64, Reply>,
     made: u64,
     bytes: usize,

@@ -1,5 +1,5 @@
-//! Tests that a group whose data loss an operator has accepted continues from the most up-to-date log,
-//! and overwrites nothing without saving a copy.
+//! Tests that after an operator accepts a loss of data, the group continues from the most up-to-date log, and
+//! overwrites nothing without saving a copy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

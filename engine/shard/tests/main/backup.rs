@@ -1,5 +1,5 @@
-//! Tests that leaders upload their log and their snapshots when backup barriers request it, but never
-//! to a store that holds another timeline (a diverged history of the cluster).
+//! Tests that leaders upload their log and their snapshots when a backup barrier (a special log entry) requests it.
+//! They must never upload to a store that holds a diverged history of the cluster.
 
 use machine::ids::{GroupId, Index};
 use net::request::Status;
@@ -134,7 +134,7 @@ fn no_snapshot_is_stored_before_a_majority_has_confirmed_it() {
     assert!(world.shard(leader).replicas()[0].files.snapshot_index().0 >= index);
     assert!(vault.entry(0, index).is_some() && vault.states().is_empty());
 
-    // The third replica decides, and the next leader stores its own snapshot.
+    // The third replica returns and outvotes the leader's corrupt state. The next leader then stores its own snapshot.
     let wrong = world.shard(leader).replicas()[0].files.snapshot_index().0;
     world.start(absent);
     world.run_until(20 * SECOND, "a state", |_| !vault.states().is_empty());
@@ -217,7 +217,8 @@ fn a_cluster_that_is_formatted_again_differs_although_its_terms_and_commands_are
     assert_eq!(vault.files(0), [(1, stored)]);
 }
 
-/// Returns a cluster that has uploaded to `right`, and its leader, which alone has the store `wrong`.
+/// Returns a cluster that has uploaded to the store `right`, and its leader. Only the leader is configured with the
+/// store `wrong`.
 fn with_leader_at(wrong: &Vault, right: &Vault) -> (World, u32) {
     let mut world = cluster(3, SMALL, right);
     world.run_for(2 * SECOND);
@@ -292,7 +293,7 @@ fn a_leader_uploads_in_place_of_a_lost_segment_unless_a_snapshot_rests_on_it() {
         drop(world);
         vault.lose_all();
 
-        // The copy has no receipt for the lost segments.
+        // Let the copy upload to another store, so that it has no receipt for the lost segments.
         copy.vault = Some(Vault::default());
         copy.start(1);
         copy.elect();
@@ -308,7 +309,7 @@ fn a_leader_uploads_in_place_of_a_lost_segment_unless_a_snapshot_rests_on_it() {
 
 #[test]
 fn the_stored_log_passes_a_barrier_that_went_to_another_store() {
-    // Stores without identities cannot be told apart.
+    // Neither store has an identity, so the nodes cannot tell the two apart.
     let (wrong, right) = (Vault::default(), Vault::default());
     let (mut world, leader) = with_leader_at(&wrong, &right);
     let index = write_barrier(&mut world, false);

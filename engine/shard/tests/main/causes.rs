@@ -1,4 +1,5 @@
-//! Injects a slow follower, a slow disk, a paused core and a long query, each of which the slowest requests must name.
+//! Injects a slow follower, a slow disk, a paused core and a long query. Tests that the record of the slowest requests
+//! names each as the cause.
 
 use machine::ids::Time;
 use net::request::Status;
@@ -12,7 +13,7 @@ use crate::world::{SECOND, World};
 
 const MILLISECOND: u64 = SECOND / 1_000;
 
-/// Returns a cluster, and its leader, which keeps its slowest requests.
+/// Returns a cluster and its leader. The leader records its slowest requests.
 fn watched(nodes: u32) -> (World, u32) {
     let mut world = World::new(nodes, 1);
     let leader = world.elect();
@@ -29,7 +30,7 @@ fn kept(world: &mut World, node: u32) -> Vec<SlowRequest> {
     all
 }
 
-/// Makes one write, and returns it as the leader has kept it.
+/// Makes one write, and returns the leader's record of it as a slow request.
 fn slow_write(world: &mut World, leader: u32) -> SlowRequest {
     let id = world.request(leader, 0, ADD, b"slow", false);
     assert_eq!(world.await_reply(SECOND, id).0.status, Status::Ok);

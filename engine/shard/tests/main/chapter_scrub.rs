@@ -1,5 +1,5 @@
-//! Tests that a chapter which becomes corrupt on a running node is reported, and replaced by its copy
-//! in memory or by one from a peer or the object store.
+//! Tests that a chapter which becomes corrupt on a running node is reported, and is repaired from its copy in memory,
+//! from a peer or from the object store.
 
 use shard::group::manifest::chapter_name;
 use shard::log_archive::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
@@ -114,7 +114,7 @@ fn what_no_peer_has_stays_named() {
     );
     assert_eq!(troubles(&world, 1), ["replica_damaged"]);
     add_many(&mut world, COUNT..COUNT + 3, BYTES);
-    // Flipping the bit again is what an operator does who puts the file back.
+    // Flip the bit back, to simulate an operator who restores the file.
     corrupt(&world, 1, 1, false);
     world.run_until(60 * SECOND, "it is found intact", |world| {
         troubles(world, 1).is_empty()

@@ -101,7 +101,7 @@ fn a_node_that_has_started_stamps_nothing_until_a_majority_of_clocks_agrees() {
     world.kill_all(wal::device::memory::Crash::Everything);
     world.ahead[0] = 365 * DAY;
     (1..=2).for_each(|node| world.start(node));
-    // Each step brings a write, so none can slip in between the election and the comparison.
+    // Send writes continuously, so that one would hit any gap between the election and the comparison of clocks.
     let write_until = |world: &mut World, nanos| {
         let end = world.now() + nanos;
         while world.now() < end {

@@ -1,5 +1,5 @@
-//! Tests that a running node takes a snapshot that covers the corrupt entries which its scrub finds, so
-//! that a restart loses nothing.
+//! Tests that when the scrub of a running node finds corrupt entries, the node covers them with a snapshot, so that a
+//! restart loses nothing.
 
 use raft::config::Damage;
 use shard::setup::RetentionOptions;

@@ -30,8 +30,7 @@ struct Cut {
     acknowledged: Vec<u32>,
 }
 
-/// Returns the numbers of all upload attempts that a test can reach, in order to make all of them
-/// fail.
+/// Returns the numbers of all upload attempts that a test can make, so that the store can fail all of them.
 fn all_steps() -> Vec<u64> {
     (0..1_000_000).collect()
 }
@@ -185,7 +184,7 @@ fn a_restart_while_nothing_leaves_takes_nothing_more_and_loses_nothing() {
     }
 }
 
-/// Only the leader cannot reach the store. Writes are refused until another node leads, and then
+/// The leader is the only node that cannot reach the store. Writes are refused until another node leads, and then
 /// continue.
 #[test]
 fn a_leader_that_reaches_the_store_goes_on_where_its_predecessor_did_not() {

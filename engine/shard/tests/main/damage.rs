@@ -38,7 +38,7 @@ fn world(count: u8) -> World {
     }
     world.settle(0);
     world.settle(1);
-    // Wait for the idle log to write the end marker that shows that its last records were durable.
+    // Wait until the idle log writes its end marker, which proves that the last records were durable.
     world.run_for(ELECTION_NS);
     world
 }

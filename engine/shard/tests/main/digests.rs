@@ -1,4 +1,4 @@
-//! Tests that running replicas notice a state that differs, and that the majority's state survives.
+//! Tests that running replicas notice when their states differ, and that the majority's state survives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -54,7 +54,7 @@ fn an_outvoted_replica_stops_is_set_aside_and_is_rebuilt() {
         let copies = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&copies);
         world.shard_mut(odd).set_aside_with(Box::new(move || {
-            // The first attempt to set the files aside fails, as on a full disk.
+            // The first attempt to save a copy of the files fails, as on a full disk.
             match counted.fetch_add(1, Ordering::Relaxed) {
                 0 => Err("the disk is full".to_owned()),
                 _ => Ok(()),

@@ -1,8 +1,8 @@
-//! Tests nodes that start on a new, rolled-back or truncated disk without being given a flag that
-//! says so.
+//! Tests nodes that start on a new, rolled-back or truncated disk without any command-line flag that announces the
+//! fault.
 //!
-//! No order of starts may form a quorum that lacks an acknowledged write, and the nodes must
-//! recover without an operator whenever an intact copy is left.
+//! In whatever order the nodes start, they must never form a quorum that lacks an acknowledged write. They must recover
+//! without an operator whenever an intact copy is left.
 
 use machine::ids::GroupId;
 use raft::config::Damage;
@@ -30,8 +30,8 @@ enum Fate {
     LogPutBack,
     /// All segments are deleted. The node starts, and loses power before it has written a record.
     Deleted,
-    /// As `Deleted`, but after an earlier power failure. The watermarks that the node writes during
-    /// its short run reach the disk.
+    /// Like `Deleted`, but after an earlier power failure. The watermarks that the node writes during its short run
+    /// reach the disk.
     DeletedWithoutPower,
     New,
 }

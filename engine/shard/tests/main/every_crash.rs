@@ -107,8 +107,8 @@ fn second_one_of() -> u64 {
     }
 }
 
-/// Parses `QUORATE_SEEDS_PART` as `k/n`. This run then repeats every `n`-th of the selected
-/// crashes, beginning with the `k`-th. Without the variable it repeats all of them.
+/// Parses `QUORATE_SEEDS_PART` as `k/n`. Of the crashes that were selected for further crashes, this run then takes
+/// every `n`-th, beginning with the `k`-th. Without the variable it takes all of them.
 fn part() -> (u64, u64) {
     let part = std::env::var("QUORATE_SEEDS_PART").unwrap_or_default();
     let numbers = part.split_once('/');
@@ -135,8 +135,8 @@ fn torn(
     snapshot
 }
 
-/// Simulates power failures while the log is being opened, with each of the opening's writes
-/// missing or torn, and with or without its file deletions. Returns the number of crashes.
+/// Simulates power failures while the log is being opened. Each write of that phase is dropped or torn in turn, both
+/// with and without the phase's file deletions. Returns the number of crashes.
 fn crashes_while_opening(world: &World, case: &Case) -> u64 {
     let before = (world.disks[0].image(), world.stores[0].copy());
     let mut opened = world.after_crash(Crash::Nothing, 0, 0);

@@ -1,4 +1,4 @@
-//! Tests that a leader which cannot do a part of its work leaves its groups to the other nodes.
+//! Tests that a leader which cannot do some part of its work hands its groups over to the other nodes.
 
 use machine::ids::{NodeId, Time};
 use net::request::Status;

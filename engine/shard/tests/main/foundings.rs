@@ -1,5 +1,5 @@
-//! Tests that a cluster is founded only by all its founders, and that nodes with different founding
-//! ids never mix.
+//! Tests that a new cluster starts only once all its initial nodes agree, and that nodes with different founding ids
+//! never work together.
 
 use machine::ids::GroupId;
 use machine::levels::{LEVEL_MAX, LEVEL_MIN};
@@ -77,7 +77,7 @@ fn a_folder_with_data_that_has_lost_its_id_takes_none_from_a_new_cluster() {
     assert!((1..=3).all(|node| world.shard(node).counts().malformed == 0));
 }
 
-/// Nodes on new disks never replace a ledger that another founding node still has.
+/// Nodes on new disks never start an empty cluster in place of a ledger that another founding node still has.
 #[test]
 fn two_new_disks_found_nothing_whenever_the_survivor_returns() {
     for away_ns in [0, SECOND / 1_000, 10 * SECOND] {
@@ -145,7 +145,7 @@ fn a_node_of_another_founding_gets_no_entry_and_gives_no_vote() {
     assert_eq!(world.shard(3).log_of(GroupId(0)), log);
 }
 
-/// Returns a cluster whose data is of the previous level, and whose nodes know no founding id.
+/// Returns a cluster whose data has the previous format level, and whose nodes know no founding id.
 fn older_cluster() -> World {
     let mut world = World::new(3, 1);
     (1..=3).for_each(|node| world.shard_mut(node).imitate_level(LEVEL_MIN));

@@ -1,5 +1,5 @@
-//! Tests that a group's archived log can be read from any index wherever its entries are, and that
-//! gaps and unavailable entries are reported.
+//! Tests that a group's archived log can be read from any index, wherever its entries are stored, and that gaps and
+//! unavailable entries are reported.
 
 use machine::ids::GroupId;
 use net::request::Status;

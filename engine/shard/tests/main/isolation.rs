@@ -1,4 +1,4 @@
-//! Tests that the reads of one certificate's holder neither hold up nor falsify those of others.
+//! Tests that reads under one client certificate neither delay nor falsify the reads of other clients.
 
 use net::frame::Kind;
 use net::inspect::{InspectHead, Topic};
@@ -43,7 +43,7 @@ fn head(operation: u8, number: u64) -> RequestHead {
     }
 }
 
-/// Returns the body of a read with these sizes of its body and of its reply.
+/// Returns the body of a read. `bytes` is the size of that body, and `reply_bytes` is the size of the reply.
 fn body(bytes: u32, reply_bytes: u32) -> Vec<u8> {
     let mut body = vec![0; bytes as usize];
     body[..4].copy_from_slice(&reply_bytes.to_le_bytes());
@@ -80,7 +80,7 @@ fn unread() -> (World, u32) {
     (world, leader)
 }
 
-/// Fills the memory for lookups with replies of this size, which nobody reads.
+/// Fills the memory for lookups with replies of this size that the client never reads.
 fn flood(world: &mut World, node: u32, holder: Option<Holder>, reply_bytes: u32) {
     for _ in 0..9 {
         let connection =

@@ -13,8 +13,8 @@ use crate::world::{ELECTION_NS, SECOND, World, WorldOptions};
 
 pub(crate) const BYTES: usize = 9_000;
 
-/// Creates a cluster of three nodes, one of which is killed early and misses more entries than the
-/// other logs keep. Returns the cluster, that node and the number of payloads.
+/// Creates a cluster of three nodes. One node is killed early, and misses more entries than the other nodes' logs keep.
+/// Returns the cluster, that node and the number of payloads.
 fn one_is_left_behind(terms: WorldOptions) -> (World, u32, u32) {
     let mut world = World::with(3, 1, terms);
     let leader = world.elect();

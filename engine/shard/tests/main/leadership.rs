@@ -213,13 +213,13 @@ fn newest_leader(world: &World) -> Option<u32> {
     leaders.max_by_key(|node| raft(node).term())
 }
 
-/// Returns the node that succeeds node 1 after it was killed, and after it was cut off.
+/// Returns the successor of the leader, node 1, in two cases: after node 1 was killed, and after it was cut off.
 fn successors(sites: [&str; 3]) -> [u32; 2] {
     [true, false].map(|is_killed| {
         let mut world = World::new(3, 1);
         world.set_sites(&sites);
         world.run_for(3 * SECOND);
-        // A node at a forbidden site gets no entries, so it does not know the leader.
+        // Use `newest_leader`, because a node at a forbidden site gets no entries and so never learns who leads.
         assert_eq!(newest_leader(&world), Some(1));
         match is_killed {
             true => world.kill(1, Crash::Everything),

@@ -28,8 +28,8 @@ fn a_cluster_goes_on_whichever_of_its_folders_were_moved() {
     }
 }
 
-/// Peers exchange their log positions only four times a second. With the shorter delays in this test,
-/// the positions therefore do not reveal that the copied folders are outdated.
+/// Peers exchange their log positions only four times a second. The shorter delays in this test are below that
+/// interval, so the exchanged positions do not reveal that the copied folders are outdated.
 #[test]
 fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
     let mut has_continued = false;
@@ -76,7 +76,7 @@ fn copies_that_were_made_at_different_times_halt_the_group() {
     assert_eq!(troubles(&world, 1), ["replica_damaged"]);
 }
 
-/// Lets a copy of a follower acknowledge writes, and then restarts the original, which lacks them.
+/// Lets a copy of a follower acknowledge writes, and then restarts the original follower, which lacks those writes.
 /// Stops the other follower, and returns the cluster and its leader.
 fn after_a_copy_has_stood_in() -> (World, u32) {
     let mut world = filled(3, 4);

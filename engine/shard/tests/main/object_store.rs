@@ -1,4 +1,4 @@
-//! An in-memory object store for tests of shards, which outlives the nodes and fails on command.
+//! An in-memory object store for tests of shards. It outlives the nodes, and tests can make it fail.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ struct Inner {
     mismatches: Vec<Mismatch>,
     /// The number in the store's identity, or 0 if it has none.
     identity: u64,
-    /// True if a survey can read none of the files.
+    /// True if the files are unreadable when a new leader checks the stored log (a *survey*).
     has_lost_all: bool,
 }
 
@@ -137,7 +137,7 @@ impl Vault {
         inner.files.retain(|(of, _), (last, _)| is_kept(*of, *last));
     }
 
-    /// Makes surveys find the stored files listed, but missing.
+    /// Simulates the loss of all files. When a leader checks the store, they are still listed but cannot be read.
     pub(crate) fn lose_all(&self) {
         self.0.borrow_mut().has_lost_all = true;
     }

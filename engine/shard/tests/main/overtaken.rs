@@ -1,5 +1,4 @@
-//! Tests that uncommitted entries which a fetched snapshot has superseded do not come back after a
-//! restart.
+//! Tests that uncommitted entries do not come back after a restart once a fetched snapshot has superseded them.
 
 use machine::ids::GroupId;
 use wal::device::memory::Crash;

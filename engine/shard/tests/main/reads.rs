@@ -1,4 +1,5 @@
-//! Tests that reads run in slices beside writes, within bounds of memory, and end with their client.
+//! Tests that reads run in time slices alongside writes, stay within their memory limits, and end when their client
+//! disconnects.
 
 use machine::ids::Time;
 use net::frame::Kind;
@@ -37,7 +38,7 @@ pub(crate) fn send(world: &World, connection: ConnectionId, head: &RequestHead, 
     client(world).send(connection, frame).expect("open");
 }
 
-/// Returns the head of a scan. Its id is beyond those that the world's own client uses.
+/// Returns the head of a scan. Its request id is higher than any that the client of `World` uses.
 pub(crate) fn scan(number: u64) -> RequestHead {
     RequestHead {
         id: 1 << 40 | number,

@@ -117,7 +117,7 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
         id
     };
 
-    // The second limit on payloads in memory is smaller than one chapter file, and requests must still
+    // Try two limits on the payloads in memory. The second is less than one chapter file holds, and requests must still
     // get through.
     for most in [40, 8] {
         WAITING_MAX.set(most);

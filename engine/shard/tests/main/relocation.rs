@@ -1,5 +1,5 @@
-//! Tests that a group which commits nothing neither keeps its core's log from recycling segments
-//! nor loses entries.
+//! Tests a group that cannot commit. It must not keep its core's log from recycling segments, and must not lose
+//! entries.
 
 use machine::ids::GroupId;
 use wal::device::memory::Crash;
@@ -13,9 +13,10 @@ use crate::world::{SECOND, World};
 const ONE: &[(u32, usize)] = &[(7, 3_000)];
 const LARGE: &[(u32, usize)] = &[(4, 45_000), (5, 45_000), (6, 45_000), (7, 45_000)];
 
-/// Returns a cluster of three nodes and a group whose leader was killed after the followers had
-/// received these payloads, but before they knew them to be committed. Another group has then
-/// written twice the log's capacity.
+/// Returns a cluster of three nodes, and one of its groups. That group's leader was killed after the followers had
+/// received these payloads, but before the followers learned of their commit.
+///
+/// Another group has then written twice the log's capacity.
 fn orphaned(payloads: &[(u32, usize)]) -> (World, u64) {
     let mut world = World::with(3, 3, SMALL);
     world.elect();

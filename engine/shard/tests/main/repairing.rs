@@ -21,7 +21,7 @@ fn with_snapshots(nodes: u32) -> World {
     scrubbing(World::with(nodes, 2, SMALL), 12)
 }
 
-/// Flips a bit inside a payload if `before` is 0, and otherwise `before` bytes ahead of the
+/// Flips one bit: inside the payload with this number if `before` is 0, and otherwise `before` bytes before that
 /// payload.
 fn corrupt(disk: &MemoryDisk, number: u32, before: u64) {
     let (slot, at) = locate(disk, &payload(number, BYTES));

@@ -1,4 +1,4 @@
-//! Tests that snapshots keep the replay at a start short.
+//! Tests that snapshots limit how much log a restart has to replay.
 
 use net::request::Status;
 use shard::setup::RetentionOptions;
@@ -30,7 +30,7 @@ fn replayed_at_start(world: &mut World, node: u32) -> usize {
         .sum()
 }
 
-/// Adds payloads to all groups in turn. Each takes a sixteenth of a second to apply.
+/// Adds payloads to all groups in turn. Each payload takes a sixteenth of a second to apply.
 fn add_slowly(world: &mut World, count: u64) {
     APPLY_NS.set(SECOND / 16);
     (0..count).for_each(|number| world.add(number % world.groups, b"slow"));

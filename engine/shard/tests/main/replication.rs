@@ -90,8 +90,8 @@ fn a_slow_disk_reads_the_entries_for_a_follower_only_once() {
     );
 }
 
-/// A replica that lacks a chapter stores entries without applying them. While its peers are silent, it
-/// alternates between asking for that chapter and for their newest snapshot.
+/// A replica that lacks a chapter stores entries without applying them. While its peers are silent, it asks them
+/// alternately for that chapter and for their newest snapshot.
 #[test]
 fn the_entries_that_a_snapshot_covers_leave_the_memory_at_once() {
     let mut installs = 0;

@@ -92,7 +92,7 @@ fn a_snapshot_that_is_damaged_while_a_chapter_is_fetched_is_fetched_too() {
     let mut world = stopped(3);
     flip(&world, 1, chapter_name(0, 1));
     world.start_all();
-    // The last byte belongs to a payload, which the state machine cannot verify.
+    // Corrupt the snapshot's last byte. It belongs to a payload, so the state machine cannot detect the damage.
     let snapshot = world.files(1, FileKind::Snapshot)[0];
     assert!(world.stores[0].edit(snapshot, |bytes| *bytes.last_mut().expect("a byte") ^= 1));
     goes_on(&mut world);

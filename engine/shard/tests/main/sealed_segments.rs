@@ -231,7 +231,7 @@ fn a_node_that_missed_the_receipts_deletes_its_copies_of_entries_that_have_expir
     add_many(&mut world, 80..120, 50_000);
     world.run_for(SECOND);
     vault.expire(0, expired);
-    // The log is truncated beyond every receipt from before the expiry.
+    // Write until truncation has removed all upload receipts from before the expiry.
     add_many(&mut world, 120..240, 50_000);
 
     world.start(away);

@@ -256,7 +256,8 @@ fn what_the_disk_refuses_is_made_anew() {
 #[test]
 fn a_chapter_in_pieces_begins_again_after_a_failed_write() {
     IS_CREDULOUS.set(true);
-    // The state machine produces a chapter of an odd size itself. This one is larger than the archive's queue.
+    // With an odd chapter size, the test state machine produces the chapter in pieces, without the archive's thread.
+    // This chapter is larger than the archive's queue.
     let mut terms = crate::backup::ROOMY;
     (terms.chapter, terms.segments_max) = (81, 200);
     let mut world = World::with(1, 1, terms);

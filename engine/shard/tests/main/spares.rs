@@ -168,7 +168,7 @@ fn address(node: u32) -> (NodeId, String) {
     (NodeId(node), format!("db{node}.invalid:4000"))
 }
 
-/// Orders the founders' leader to make these nodes the voters, and tells it their addresses.
+/// Tells the leader among the founding nodes to make these nodes the voters, and passes it their addresses.
 fn order_voters(world: &mut World, voters: &[u32]) {
     let target = Target {
         number: 1,
@@ -181,7 +181,8 @@ fn order_voters(world: &mut World, voters: &[u32]) {
     world.request(node, CORE, ORDER, &order_body(1, &target), false);
 }
 
-/// Each of the two clusters plays one core of the same nodes. Only node 1's cores share their knowledge.
+/// Two simulated clusters stand for two cores of the same nodes. Only the two cores of node 1 share their knowledge of
+/// removed nodes.
 #[test]
 fn a_core_refuses_a_node_only_after_the_other_cores_have_removed_it_too() {
     let (mut cores, shared) = ([0, 0].map(with_spares), NodeSplits::default());
@@ -273,7 +274,7 @@ fn an_unknown_node_has_an_election_timeout_to_send_its_first_heartbeat() {
     assert!(is_closed_after(ELECTION_NS), "it has stayed silent");
 }
 
-/// Returns five nodes with automatic quorums, of which the last three are this far from the leader, node 1.
+/// Returns five nodes with automatic quorums. Node 1 leads, and the last three nodes have this extra network latency.
 fn automatic(sites: [&str; 5], remoteness_ns: u64) -> World {
     let mut world = World::new(5, 1);
     world.set_sites(&sites);

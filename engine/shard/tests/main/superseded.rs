@@ -16,9 +16,10 @@ fn payload(index: u64, term: u64) -> Vec<u8> {
     format!("entry {index} of term {term}").into_bytes()
 }
 
-/// Returns a stopped single node whose log has these entries, each given as index, term and commit
-/// index, and each in its own block. The parameter `anew` is the index at which the group's log is
-/// discarded and started again.
+/// Returns a stopped single node whose log has these entries, each in its own block. An entry is given as its index,
+/// term and commit index.
+///
+/// The parameter `anew` is the index at which the group's log is discarded and started again.
 fn world(entries: &[(u64, u64, u64)], anew: u64) -> World {
     let mut world = World::new(1, 1);
     world.kill(1, Crash::Everything);

@@ -1,5 +1,5 @@
-//! A minimal state machine for tests that detects lost, repeated or reordered commands, and
-//! optionally has snapshots and chapters.
+//! A minimal state machine for tests. It detects lost, repeated or reordered commands, and optionally has snapshots and
+//! chapters.
 //!
 //! ```text
 //! snapshot: count u64 | chain u128 | chapters u64 | payloads not in a chapter
@@ -52,8 +52,7 @@ thread_local! {
     /// The virtual nanoseconds that this thread's state machines take to produce a piece of a
     /// snapshot.
     pub(crate) static PIECE_NS: Cell<u64> = const { Cell::new(0) };
-    /// The virtual nanoseconds that this thread's state machines take for a slice of a scan that
-    /// does not end.
+    /// The virtual nanoseconds that this thread's state machines take for one time slice of an endless scan.
     pub(crate) static SLICE_NS: Cell<u64> = const { Cell::new(0) };
     /// The virtual nanoseconds that this thread's state machines have taken in the current turn.
     pub(crate) static SPENT_NS: Cell<u64> = const { Cell::new(0) };
@@ -64,13 +63,13 @@ thread_local! {
 pub(crate) struct Tally {
     pub(crate) count: u64,
     chain: u128,
-    /// The bits of the digest that a fault of the memory has flipped.
+    /// The bits of the digest that a simulated memory fault has flipped.
     pub(crate) flipped: Cell<u128>,
-    /// The bytes that the scrub must verify before it reaches damage, if there is any. Every use of the
-    /// state finds that damage at once.
+    /// If the state is damaged, the number of bytes that the scrub must verify before it finds the damage. Any other
+    /// use of the state finds the damage at once.
     pub(crate) damage_at: Cell<Option<usize>>,
     has_found_damage: Cell<bool>,
-    /// True if the state is such that the state machine refuses the chapters that it makes.
+    /// True if the state machine refuses the chapters that it has written itself.
     pub(crate) refuses_chapters: Cell<bool>,
     /// The payloads that are not in an attached chapter yet.
     payloads: Vec<Vec<u8>>,
@@ -84,8 +83,8 @@ pub(crate) struct Tally {
     /// so far.
     due: Vec<u8>,
     given: usize,
-    /// The number of chapters that were handed to the archive's thread. `is_requested` is true after
-    /// the next one was requested once.
+    /// The number of chapters that were handed to the archive's thread. `is_requested` is true once the shard has asked
+    /// for the next chapter.
     handed: usize,
     is_requested: bool,
     /// The latest timestamp of a command that made or released a reservation.
@@ -340,13 +339,13 @@ impl StateMachine for Tally {
     }
 
     fn due_chapter(&self) -> Option<u64> {
-        // Wait for half a chapter more, so that snapshots also contain some payloads.
+        // Wait until one and a half chapters of payloads exist, so that snapshots also contain some payloads.
         let is_due = self.chapter > 0 && self.payloads.len() >= self.chapter + self.chapter / 2;
         is_due.then_some(self.chapters.len() as u64)
     }
 
-    /// Hands chapters to the archive's thread only if their size is even, so that tests can cover
-    /// both ways of writing them.
+    /// Hands chapters to the archive's thread only if the number of payloads per chapter is even, so that tests can
+    /// cover both ways of writing chapters.
     fn hand_over_chapter(&mut self) -> Handover {
         let needed = (self.handed + 1) * self.chapter + self.chapter / 2;
         if self.chapter % 2 == 1 || self.chapter == 0 || self.payloads.len() < needed {

@@ -28,10 +28,10 @@ pub(crate) struct Net {
     cut: BTreeSet<(u32, u32)>,
     /// The nodes that do not read, so that sending to them fails with "busy".
     pub(crate) deaf: BTreeSet<u32>,
-    /// The reports of sent frames that are held back, with their nodes, as if the clients' sockets
-    /// were full. With `None`, frames are reported at once.
+    /// The "frame sent" events that are held back, each with its node, to simulate full client sockets. With `None`,
+    /// these events are delivered at once.
     pub(crate) unsent: Option<Vec<(u32, Event)>>,
-    /// The holders of the certificates behind the nodes' connections.
+    /// The certificate holder at the other end of each of the nodes' connections.
     pub(crate) holders: BTreeMap<ConnectionId, Holder>,
     /// The heads and the bodies of the frames that were sent, if they are recorded.
     pub(crate) buffers: Option<Vec<Bytes>>,
@@ -110,7 +110,7 @@ impl Wire {
         net.cut.remove(&(b, a));
     }
 
-    /// Delivers the reports of sent frames that were held back, and holds back no further ones.
+    /// Delivers the "frame sent" events that were held back, and stops holding back further ones.
     pub(crate) fn report_sent(&self) {
         let mut net = self.0.borrow_mut();
         let now = net.now;

@@ -58,7 +58,7 @@ pub(crate) struct WorldOptions {
     pub(crate) chapter: usize,
     pub(crate) segment_bytes: u64,
     pub(crate) segments_max: u32,
-    /// The number of nodes, counted from the last one, that are not initial members of any group.
+    /// The number of spare nodes, which are not initial members of any group. They are the last nodes of the cluster.
     pub(crate) spares: usize,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct World {
     pub(crate) disks: Vec<MemoryDisk>,
     pub(crate) stores: Vec<MemoryStore>,
     pub(crate) foundings: Vec<NodeFounding>,
-    /// The node that is started with the flag that says that its disk was replaced.
+    /// The node that is told at its start that its disk was replaced.
     pub(crate) rejoining: Option<u32>,
     /// The data losses that the operator accepts on every node that starts from now on.
     pub(crate) accepts: Accepted,

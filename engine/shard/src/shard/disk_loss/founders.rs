@@ -169,7 +169,8 @@ pub(crate) fn greet(
 }
 
 impl Founders {
-    /// Records a peer's statement, and adopts the peer's founding id if this node has none.
+    /// Records a peer's statement, and adopts the peer's founding id if this node has none. A node that gets its data
+    /// from its peers also learns from the statement whether the cluster is a copy.
     pub(super) fn receive(
         &mut self,
         shared: &mut SharedState,

@@ -235,7 +235,7 @@ impl PeerPositions {
         self.is_blank
     }
 
-    /// Returns whether this core may be about to receive all its data from its peers.
+    /// Returns whether this core may be about to receive its data from its peers.
     pub(super) fn is_filled_by_peers(&self) -> bool {
         !self.is_sure && (self.began_blank || self.trust == Trust::Copied)
     }

@@ -120,7 +120,8 @@ impl Snapshots {
             let snapshot = (name, gathering.manifest.image);
             if name.kind == FileKind::Snapshot {
                 gathering.snapshot = None;
-                // The replica's own snapshot counts as present even if its file is damaged.
+                // `missing` omits the replica's own snapshot even if its file is damaged, so queue that file
+                // explicitly.
                 gathering.missing.retain(|other| *other != snapshot);
                 gathering.missing.push_back(snapshot);
             }
