@@ -82,8 +82,8 @@ pub(crate) struct ClusterTime {
     /// The agreed range of the offset between the wall-clock time and this node's monotonic clock,
     /// in nanoseconds.
     agreed: Option<(i128, i128)>,
-    /// The peers whose clocks agree with the time that this node uses. The next field says whether this node's own
-    /// clock agrees with that time.
+    /// The peers whose clocks agree with the time that this node uses. `own_agrees` says whether this node's own clock
+    /// agrees with that time.
     agreeing: Vec<NodeId>,
     own_agrees: bool,
     /// True if a clock has become known since the last comparison.

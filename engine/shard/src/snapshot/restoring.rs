@@ -183,7 +183,7 @@ pub fn restore_one(
 /// The progress of loading a snapshot and its chapters into a state machine whose restore has begun.
 #[derive(Default)]
 pub(crate) struct Loading {
-    /// The number of snapshot bytes that were passed to the state machine so far. The next field is their running hash.
+    /// The number of snapshot bytes that were passed to the state machine so far. `hasher` has their running hash.
     offset: usize,
     hasher: Xxh3,
     /// The number of chapters that were attached.

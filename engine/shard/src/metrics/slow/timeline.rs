@@ -33,8 +33,8 @@ const ABSENCE_NS_MIN: u64 = 2_000_000;
 ///
 /// A write's completion has no timestamp, so only a missed deadline distinguishes a paused core from a slow disk.
 const WRITING_SLEEP_NS: u64 = 10_000_000;
-/// The time slices of one read within this many nanoseconds are merged into one piece. The next constant is the number
-/// of recent pieces that are searched for a piece of the same read.
+/// The time slices of one read within this many nanoseconds are merged into one piece. `OPEN_PIECES` is the number of
+/// recent pieces that are searched for a piece of the same read.
 const PIECE_NS: u64 = 10_000_000;
 const OPEN_PIECES: usize = 32;
 /// A follower's acknowledgement is recorded only if it took at least this many nanoseconds.
@@ -68,7 +68,7 @@ pub(super) struct Timeline {
     /// The time at which the present turn was due, and the deadline for the next one.
     due: Time,
     deadline: Time,
-    /// The time at which the thread's processor time was last read. The next field holds all readings with their times.
+    /// The time at which the thread's processor time was last read. `readings` holds all readings with their times.
     read_at: Time,
     readings: VecDeque<(Time, u64)>,
     absences: VecDeque<(Time, Time)>,
