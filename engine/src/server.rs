@@ -51,7 +51,7 @@ use crate::service::ledger_client::{LedgerClient, LedgerClientError, PolledWorke
 pub struct Server(Supervisor);
 
 impl Server {
-    /// Begins to describe the server that keeps its data in the folder `dir`.
+    /// Returns a builder for a server that keeps its data in the folder `dir`.
     pub fn builder(dir: impl Into<PathBuf>) -> ServerBuilder {
         ServerBuilder::new(dir.into())
     }
@@ -62,7 +62,7 @@ impl Server {
         self.0.folder()
     }
 
-    /// Returns the cluster's layout, with the addresses of this start.
+    /// Returns the cluster's layout, with the node addresses that this server was started with.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         self.0.layout()
@@ -80,7 +80,8 @@ impl Server {
         self.0.front_ends()
     }
 
-    /// Makes the node exchange revoked tokens with its peers, and returns its revocations once it has asked them.
+    /// Makes the node exchange revoked tokens with its peers. Returns the node's revocations after it has asked the
+    /// peers for theirs.
     #[must_use]
     pub fn share_revoked_tokens(&self) -> Revocations {
         self.0.share_revoked_tokens()
@@ -100,14 +101,16 @@ impl Server {
         LedgerClient::discovered(self.0.discovery())
     }
 
-    /// Returns a client like [`Self::client`] that has no thread. Its calls proceed only while an event loop
-    /// runs its worker, and `wake` is called from any thread when the worker needs a turn.
+    /// Returns a client like [`Self::client`], but without a thread of its own.
+    ///
+    /// The caller's event loop must run the client's worker. `wake` is called, from any thread, when the worker needs
+    /// to run.
     ///
     /// The first such clients, one for every [`CORES_PER_CLIENT`](crate::ledger_client::CORES_PER_CLIENT)
     /// cores, reach this server's cores through memory. Further ones use TCP.
     ///
     /// # Errors
-    /// Returns `Thread` if the operating system refuses a poll.
+    /// Returns `Thread` if the operating system cannot create a poller.
     pub fn polled_client(
         &self,
         wake: impl Fn() + Send + Sync + 'static,
@@ -141,7 +144,7 @@ impl Server {
     /// a warning otherwise.
     ///
     /// # Errors
-    /// Returns the error that had ended the server before.
+    /// If the server had already failed, returns that error.
     pub fn stop(self) -> Result<(), EngineError> {
         self.0.stop()
     }

@@ -1,4 +1,4 @@
-//! Tests of backup and restore: the ledger's against a store in memory, and a counter's in real nodes.
+//! Tests backup and restore, of the ledger with an in-memory store and of a counter on real nodes.
 
 #![allow(
     clippy::unwrap_used,

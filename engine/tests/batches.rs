@@ -25,7 +25,8 @@ const ENTRIES: u8 = 3;
 const FAIL: u8 = 4;
 pub(crate) const GROUP: GroupId = GroupId(0);
 
-/// A state machine that hands out consecutive numbers from 1 on, so a command that is executed twice leaves a gap.
+/// A state machine that hands out *tickets*, which are consecutive numbers from 1 on. A command that is executed twice
+/// leaves a gap in the tickets that clients see.
 #[derive(Default)]
 struct Tickets {
     taken: u64,
@@ -181,7 +182,7 @@ fn a_list_runs_in_order_and_each_command_fails_alone() {
 fn a_call_waits_for_room_and_is_not_sent_if_its_caller_gives_up_before() {
     let mut cluster = tickets(small_layout(1, 1, 1));
     let client = client_of(&cluster.layout);
-    // These clients take up the group's sessions while no node runs.
+    // No node is running, so these calls occupy all of the client's sessions with the group.
     let first = [(); 4].map(|()| client.submit_all(GROUP, taking(&[&[]])));
     wait_until("they are taken", || client.room() == QUEUE_BYTES_MAX);
     let filling = client.submit(GROUP, TAKE, &vec![0; QUEUE_BYTES_MAX]);

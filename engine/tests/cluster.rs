@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::gateway::caller::CLUSTER;
 use crate::ports::free_nodes;
 
-/// A timeout that a running core never reaches.
+/// A timeout that is long enough for any running core to answer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(100);
 /// A timeout that only a hanging test reaches.
 pub(crate) const HANG_NS: u64 = 200_000_000_000;
@@ -99,7 +99,7 @@ impl Cluster {
         self.folders[id as usize - 1].path().join("node")
     }
 
-    /// Starts a node, and leaves it to the caller.
+    /// Starts a node and returns it, so that the caller owns it.
     pub(crate) fn try_start(&self, id: u32) -> Result<Node, EngineError> {
         (self.start_node)(&self.dir(id), &self.options)
     }
@@ -122,7 +122,7 @@ impl Cluster {
         (1..=self.nodes.len() as u32).for_each(|id| self.stop(id));
     }
 
-    /// Returns a client with an identity of its own.
+    /// Returns a client with a unique client id.
     pub(crate) fn client(&self) -> Client {
         static IDENTITIES: AtomicU64 = AtomicU64::new(1);
         let identity = IDENTITIES.fetch_add(1, Ordering::Relaxed);

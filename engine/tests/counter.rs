@@ -18,7 +18,8 @@ pub(crate) const ADD: u8 = 1;
 pub(crate) const READ: u8 = 2;
 /// Acts as `READ`, but takes as many nanoseconds as its body says.
 pub(crate) const READ_SLOWLY: u8 = 3;
-/// Answers with the command's timestamp. A ledger can apply a log that has this operation.
+/// Answers with the command's timestamp. The number is that of a ledger operation, so that a ledger can apply the same
+/// log.
 pub(crate) const STAMP: u8 = ledger::instruction::operation::CLOSE_TIME;
 
 /// The number of slow reads that have begun on any node of this process.
@@ -58,7 +59,7 @@ pub(crate) fn read(client: &mut Client, group: u64) -> u64 {
     number(&reply.expect("a linearizable read"))
 }
 
-/// Waits until a node's replica of a group has at least this sum, and returns its sum.
+/// Waits until a node's replica of a group has at least this sum, and returns the replica's actual sum.
 pub(crate) fn await_sum(client: &mut Client, node: u32, group: u64, least: u64) -> u64 {
     let mut sum = 0;
     wait_until(&format!("node {node} has {least} in group {group}"), || {

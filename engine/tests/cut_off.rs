@@ -26,7 +26,7 @@ const BATCH: u128 = 7_000;
 const DISK_MIB: usize = 140;
 const BALLAST_MIB: u64 = 60;
 
-/// Formats a single node on this disk, whose archived log may take `archive_bytes` there.
+/// Formats a single node on this disk. Its archived log may use up to `archive_bytes` of the disk.
 fn single_node(io: Io, disk: Option<&Path>, store: &Path, archive_bytes: u64) -> Cluster {
     let mut layout = small_layout(1, 1, 1);
     layout.limits.accounts_max = 100;
@@ -91,7 +91,7 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
     let store = tempfile::tempdir().expect("a folder elsewhere");
     let barrier = store.path().join("v1");
     let mut alone = single_node(io, disk, store.path(), archive_bytes);
-    // A cluster is founded only after its store has answered, so this one is founded without a store.
+    // Start the cluster without a store first, because a new cluster that has a store waits for it to answer.
     let history = alone.options.history.take();
     alone.start(1);
     found(&mut alone.client(), 1);

@@ -1,4 +1,4 @@
-//! Gives the same random requests to one group and to several, through the coordinator of the gateway.
+//! Sends the same random requests to a cluster with one group and to a cluster with several, and compares the results.
 //!
 //! The requests repeat ids in other ledgers, and name the accounts and the pending transfers of other ledgers. Only
 //! the timestamps may differ, and with them the order of rows in different ledgers. `QUORATE_EVENTS` sets the number of
@@ -44,7 +44,7 @@ struct Pair {
     /// The ids of all accounts and transfers that were sent.
     accounts: Vec<u128>,
     transfers: Vec<u128>,
-    /// For each id that a failed transfer has used up, the ledger which that transfer named.
+    /// Maps each id that a failed transfer has used up to that transfer's ledger.
     spent: BTreeMap<u128, u32>,
     /// The number of transfers with each status.
     statuses: BTreeMap<u32, usize>,
@@ -62,7 +62,7 @@ impl Pair {
         }
     }
 
-    /// Compares statuses, and shows the event of the first that differs.
+    /// Asserts that the statuses are equal, and prints the first event whose status differs.
     fn same_results<T: Debug>(&self, what: &str, events: &[T], one: &[u32], several: &[u32]) {
         if one != several {
             let text = |statuses: &[u32]| {
@@ -118,7 +118,7 @@ impl Pair {
         self.create(op::CREATE_ACCOUNTS, &accounts);
     }
 
-    /// Returns a request in which half of the posts and voids name no ledger, and some events mix up the ledgers.
+    /// Returns a request in which half of the posts and voids omit their ledger, and some events name a wrong ledger.
     fn request(&mut self) -> Vec<Transfer> {
         let mut events = self.random.request();
         let rarity = [8_u64, 30, 300][self.random.below(3) as usize];
@@ -194,8 +194,8 @@ impl Pair {
         }
         let mut rows = [self.one.changes(), self.several.changes()];
         for rows in &mut rows {
-            // The row of a used-up id has no timestamp and no ledger. It is sorted by the ledger that its failed
-            // transfer named, if any.
+            // The row of a used-up id has no timestamp and no ledger, so sort it by the ledger of the failed transfer,
+            // if known.
             rows.sort_by_key(|one| {
                 let id = one.transfer_id.get();
                 match self.spent.get(&id).copied().unwrap_or(one.ledger.get()) {
@@ -296,7 +296,8 @@ fn events_wanted() -> usize {
     requested.max(factor * EVENTS)
 }
 
-/// Runs seeds on the clusters that `make` returns. Returns the mean number of groups with which they have ended.
+/// Runs the comparison for several seeds on the clusters that `make` returns. Returns the mean of their final numbers
+/// of groups.
 fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
     let events = events_wanted();
     let first = std::env::var("QUORATE_SEED");

@@ -1,5 +1,5 @@
-//! Uses each item that the manual names, by the path that the manual shows, so that the build fails if
-//! one of them goes or changes its signature.
+//! Uses each item that the manual names, by the path that the manual shows. The build thus fails if such an item is
+//! removed or its signature changes.
 //!
 //! Only the first program runs. The other functions are there to be compiled, and other tests check what
 //! the items do.
@@ -216,7 +216,7 @@ fn node(folder: &Path, addresses: Addresses, losses: Losses, monitor: Monitor) -
     Ok(builder.start(machine)?.stop()?)
 }
 
-/// Names the methods of a state machine, with the signatures that an implementation repeats.
+/// Spells out the signature of each method that an implementation of `StateMachine` has to write.
 fn state_machine<M: StateMachine>() {
     let _: fn(&M, u8, &[u8]) -> Result<Admission, Refusal> = M::admit;
     let _: fn(&mut M, Command<'_>, &mut Vec<u8>) = M::apply;

@@ -1,5 +1,5 @@
-//! Tests of both drivers with an echo shard: no message is lost, no wake-up is missed, and no
-//! resource is leaked.
+//! Tests both I/O drivers with a shard that only echoes requests. No message may be lost, no wake-up missed, and no
+//! resource leaked.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
@@ -471,8 +471,8 @@ fn those_who_do_not_shake_hands_are_shown_out(io: Io) {
             assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
         }
     }
-    // The handshake slots become free again. On a loaded machine even a correct client may miss so
-    // short a timeout, so it retries.
+    // The handshake slots become free again. On a loaded machine even a correct client may exceed the short handshake
+    // timeout, so the client retries.
     let until = deadline();
     let mut wire = loop {
         match connect(alone.address, CLUSTER) {
@@ -488,8 +488,8 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut deaf = alone.wire();
     let bulk = content(CLIENT_BULK_BYTES_MAX, 5);
-    // Send until the node closes the connection. Only the requests that the shard receives have a
-    // bound, because a closing connection discards all that arrives for two seconds.
+    // Send until the node closes the connection. The test bounds the requests that the shard receives, and not those
+    // sent, because a closing connection reads and discards input for two seconds.
     let (mut sent, deadline) = (0, deadline());
     let ended = loop {
         queue(&mut deaf, ECHO, 0, sent, bulk.clone());

@@ -18,11 +18,11 @@ use wal::device::{ALIGNMENT, Completion, Device, Operation};
 
 /// Reply at once with the same bytes.
 pub(crate) const ECHO: u8 = 0;
-/// Reply with the same bytes when one block was durably written.
+/// Write one block durably, and then reply with the same bytes.
 pub(crate) const WRITE: u8 = 1;
 /// Reply with the number of envelopes received from peers. A peer sends one per connection.
 pub(crate) const PEERS: u8 = 2;
-/// Reply after as many milliseconds as the request's group field says, woken only by the timer.
+/// Reply after a delay, given in milliseconds in the request's group field. Only the timer wakes the core for this.
 pub(crate) const LATER: u8 = 3;
 pub(crate) const PANIC: u8 = 4;
 /// Reply with the number of turns of the event loop so far.
@@ -36,8 +36,7 @@ pub(crate) const REQUESTS: u8 = 7;
 /// The number of requests taken in one turn of the event loop. The rest wait for the next turn, which
 /// follows at once.
 const PER_TURN_MAX: usize = 256;
-/// The number of replies that may wait for a connection whose send queue is full, before the connection
-/// is closed.
+/// The maximum number of replies that may wait for a connection's full send queue. Beyond it, the connection is closed.
 const HELD_MAX: usize = 64;
 const SEGMENT_BYTES: u64 = 1 << 20;
 const MILLISECOND: u64 = 1_000_000;

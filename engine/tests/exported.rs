@@ -1,5 +1,5 @@
-//! Spells out the documented methods of `StateMachine`, `Node` and `Client` with names from the root of a crate, so
-//! that a program which depends on only that crate can name every type in them.
+//! Checks that the crate's root exports every type in the documented methods of `StateMachine`, `Node` and `Client`, so
+//! that a program needs no other dependency.
 
 #![allow(dead_code, reason = "the functions only have to compile")]
 

@@ -53,8 +53,7 @@ pub(crate) fn small_disk(mib: usize) -> Option<PathBuf> {
     if printed.contains("1 passed") && output.status.success() {
         return None;
     }
-    // The test never started, so this process lacks the right to create a namespace or to mount in
-    // it.
+    // If the test never started, this process may not create a namespace or mount a file system in it.
     if !printed.contains("running 1 test") {
         crate::skipping::skip("namespaces", complaint);
         return None;
@@ -104,8 +103,10 @@ pub(crate) fn is_full(error: &ClientError) -> bool {
     )
 }
 
-/// Repeats a write until the first node refuses it because its storage is full. `write` is told how many
-/// writes were acknowledged. Returns that number, and the number of writes whose outcome is unknown.
+/// Repeats a write until the first node refuses it because its storage is full. `write` gets the number of writes so
+/// far that were acknowledged.
+///
+/// Returns the final number of acknowledged writes, and the number of writes whose outcome is unknown.
 pub(crate) fn write_until_full(
     cluster: &Cluster,
     write: impl Fn(&mut Client, u64) -> Result<(), ClientError>,
@@ -133,8 +134,8 @@ pub(crate) fn write_until_full(
     }
 }
 
-/// Adds ones until the storage is full, and checks that reads go on. Returns the range of the sum once
-/// every queued write has been applied.
+/// Adds 1 to the counter until the storage is full, and checks that reads still work. Returns the range in which the
+/// sum will lie once every queued write has been applied.
 pub(crate) fn fill(cluster: &Cluster) -> RangeInclusive<u64> {
     let (acknowledged, doubtful) = write_until_full(cluster, |client, _| write(client).map(drop));
     let (possible, sum) = (
@@ -174,7 +175,7 @@ fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
     assert_eq!(read(&mut cluster.client(), 0), sum, "nothing is lost");
 }
 
-/// A node that finds the disk full when it starts serves what it has.
+/// A node that starts on a full disk still serves the data that it has.
 fn a_node_starts_on_a_full_disk(io: Io) {
     let Some(disk) = small_disk(DISK_MIB) else {
         return;

@@ -57,8 +57,8 @@ impl Bank {
     pub(crate) fn start(&mut self, index: usize) {
         self.cluster.options.tigerbeetle = Some(GatewayOptions {
             address: self.gateways[index],
-            // On this address the gateway identifies clients by their IP address and not by their local user, so
-            // one test can act as many clients.
+            // On this address the gateway identifies clients by IP address instead of by local user, so one test can
+            // pose as many clients.
             anywhere: true,
         });
         self.cluster.start(index as u32 + 1);

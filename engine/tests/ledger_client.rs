@@ -190,7 +190,7 @@ fn of_clients_that_race_for_an_account_id_exactly_one_creates_it() {
     let connect = |_| bank.connect();
     let clients = [1, 2, 3].map(connect);
     let taken = ledger::status::CreateAccountStatus::ExistsWithDifferentLedger.number();
-    // Single accounts, and batches that are large enough to be tried as one transaction first.
+    // Create single accounts, and batches that are so large that the coordinator first tries each as one transaction.
     let batches = (1..=30)
         .map(|id| id..id + 1)
         .chain([100..120, 120..140, 140..160]);
@@ -245,7 +245,7 @@ fn accounts_of_many_calls_are_created_at_once_and_refused_ones_leave_no_rows() {
     assert!(again.iter().all(|of| !create_all(of).contains(&CREATED)));
     assert_eq!(rows(), before);
 
-    // When a bulk load is resumed, the accounts that are still new share one transaction.
+    // When a bulk load is resumed, the accounts that do not exist yet are created in one transaction.
     let resumed = Vec::from_iter([3, 6].into_iter().chain(300..400).map(|id| account(id, 1)));
     let results = create_accounts(&client, &resumed);
     assert!(!results[..2].contains(&CREATED) && results[2..] == [CREATED; 100]);
@@ -325,7 +325,7 @@ fn one_address_is_enough_whoever_it_is() {
     let first = LedgerClient::connect(bank.cluster(), &addresses).expect("they answer");
     let accounts = [account(1, 1), account(2, 1), account(3, 2), account(4, 2)];
     assert_eq!(create_accounts(&first, &accounts), [CREATED; 4]);
-    // Three groups, led by three nodes: each of these clients has to find two unknown nodes.
+    // Three nodes lead one group each. Each client is given one node's address, and must discover the other two.
     for (at, address) in (0..).zip(addresses) {
         let client = LedgerClient::connect(bank.cluster(), &[address]).expect("it answers");
         let both = [
@@ -432,8 +432,8 @@ fn a_quiet_client_finds_its_way_back() {
         );
         reply.expect("a session");
     }
-    // With a cached session the write would be sent at once. If a slow node made the client send it twice,
-    // its outcome would rightly count as unknown.
+    // Wait until the session has left the cache, so that the client checks it before writing. Otherwise a slow node
+    // could make the client send the write twice, and its outcome would be unknown.
     wait_until("the session is not cached", || {
         SystemClock.now() > cache_expires
     });

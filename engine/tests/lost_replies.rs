@@ -1,5 +1,5 @@
-//! Tests that both clients repeat a write whose reply is lost, in such a way that a state machine which
-//! implements only `apply` executes it once.
+//! Tests that both clients retry a write whose reply is lost, and that the write is executed only once, even if the
+//! state machine implements only `apply`.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,7 +15,7 @@ use crate::batches::{GROUP, TAKE, TAKEN, client_of, tickets};
 use crate::cluster::{Cluster, TIMEOUT, small_layout, wait_until};
 use crate::counter::number;
 
-/// The controls of a relay.
+/// The switches of a TCP relay between a client and a node.
 #[derive(Default)]
 struct Relay {
     /// While this is true, the next reply ends its connection instead of being passed on.
@@ -39,7 +39,7 @@ fn serve(mut client: TcpStream, node: SocketAddr, relay: &Relay) -> io::Result<(
     }
 }
 
-/// Starts a node behind a relay, which serves one connection at a time. The layout leads to the relay.
+/// Starts a node behind a relay, which serves one connection at a time. The returned layout has the relay's address.
 fn relayed() -> (Cluster, Layout, Arc<Relay>) {
     let mut cluster = tickets(small_layout(1, 1, 1));
     cluster.start(1);
@@ -55,8 +55,8 @@ fn relayed() -> (Cluster, Layout, Arc<Relay>) {
     (cluster, layout, relay)
 }
 
-/// Loses two replies to `take`, which returns a ticket, or `None` if the outcome is unknown. After the second loss,
-/// other clients evict its session.
+/// Drops two replies to `take`. After the second drop, other clients evict the caller's session. `take` returns a
+/// ticket, or `None` if the outcome is unknown.
 fn check(cluster: &Cluster, relay: &Relay, mut take: impl FnMut() -> Option<u64> + Send) {
     for (ticket, is_lost) in [(1, false), (2, true), (3, false)] {
         relay.loses.store(is_lost, Ordering::SeqCst);
@@ -81,7 +81,7 @@ fn check(cluster: &Cluster, relay: &Relay, mut take: impl FnMut() -> Option<u64>
     let others = SESSIONS_MAX as u64;
     assert_eq!(number(&taken.expect("a read")), 4 + others);
     assert_eq!(take(), Some(5 + others));
-    // An idle client does not notice that its session was evicted.
+    // If a session is evicted while its client is idle, the client's next call still succeeds.
     evict();
     assert_eq!(take(), Some(6 + 2 * others));
 }

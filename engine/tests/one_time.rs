@@ -1,5 +1,5 @@
-//! Tests that all groups share one time: if one group's time is ahead, the groups on other cores
-//! and nodes follow it, so that chains and the backup go on.
+//! Tests that if one group's time is ahead, the groups on other cores and nodes catch up with it, so that cross-group
+//! chains and the backup keep working.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -14,7 +14,7 @@ use node::NodeAddress;
 const PORTS: Range<u16> = 10_000..15_000;
 const BLOCK_PORTS: u16 = 20;
 
-/// The claims of this process, and the ports of the last block that it has not handed out.
+/// The UDP sockets with which this process has claimed blocks of ports, and the unused ports of the last block.
 static CLAIMS: Mutex<(Vec<UdpSocket>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
 
 /// Returns an address with `ports` consecutive free ports, which no other test gets.

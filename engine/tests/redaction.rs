@@ -1,4 +1,5 @@
-//! Tests that the keys of erased attachments are found in the requests and snapshots of a group with sessions.
+//! Tests that a redaction finds the encryption keys of erased attachments in the requests and snapshots of a group with
+//! client sessions.
 
 use engine::gateway::once::CREATE_ACCOUNTS_TOLD;
 use engine::sessions::number;
@@ -40,7 +41,7 @@ const fn command(index: u64, operation: u8, payload: &[u8]) -> Command<'_> {
     }
 }
 
-/// Applies a command for the first request of a session, and returns the reply and the digest.
+/// Applies a command as the first request of a session, and returns the reply and the digest.
 fn apply(machine: &mut impl StateMachine, command: Command<'_>) -> (Vec<u8>, u128) {
     let (number, mut reply) = (number(1, 1), Vec::new());
     machine.apply_for(Asker { client: 9, number }, command, &mut reply);

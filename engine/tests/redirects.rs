@@ -1,4 +1,4 @@
-//! Tests that the blocking client finds the leader although outdated nodes name another one.
+//! Tests that the blocking client finds the leader even if nodes with outdated information redirect it to a wrong node.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -29,7 +29,7 @@ fn mock(id: u32, leader: u32) -> NodeAddress {
     NodeAddress { id, address }
 }
 
-/// Answers the handshake and the requests of a connection, until it ends or brings anything else.
+/// Answers the handshake and the requests on a connection, until the connection ends or any other frame arrives.
 fn serve(mut stream: TcpStream, id: u32, leader: u32) -> Option<()> {
     let own = Identity {
         cluster: CLUSTER,

@@ -1,5 +1,4 @@
-//! Tests with real nodes on the loopback: a full log is reported, and peers and folders that do not fit are
-//! refused.
+//! Tests that a real node reports a full log, and refuses peers and data folders that do not match its configuration.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

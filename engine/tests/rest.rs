@@ -7,7 +7,7 @@ use net::limits::Limits;
 use crate::drivers::{Alone, number, round_trip};
 use crate::echo::{LATER, SPIN, TURNS};
 
-/// The turns allowed for an idle core, which cover connection timeouts and the test's own requests.
+/// The number of turns that an idle core may still run, for connection timeouts and the test's own requests.
 const TURNS_BESIDE: u64 = 20;
 
 fn an_idle_core_takes_no_turns(io: Io) {

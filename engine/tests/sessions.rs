@@ -173,8 +173,8 @@ fn a_flood_from_one_origin_pushes_out_its_own_sessions() {
     for (client, &session) in (1..).zip(&quiet) {
         assert_eq!(group.outcome(client, session, 1), Outcome::Done, "{client}");
     }
-    // The flooding client identity keeps only its newest sessions, in the 156 of 256 rows that the
-    // others do not use.
+    // The client identity that registers a flood of sessions keeps only its newest 156. Other identities use the rest
+    // of the table's 256 rows.
     let last = |client: u128| (client - 1000) as u32 + 101;
     assert_eq!(group.outcome(2999, last(2999), 1), Outcome::Done);
     assert_eq!(group.outcome(2844, last(2844), 1), Outcome::Done);
@@ -241,8 +241,8 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
     // accepted.
     assert_eq!(group.outcome_from(1, 500, 500, 1), Outcome::Done);
     assert_eq!(group.outcome_from(7, 501, 501, 1), Outcome::Done);
-    // Sessions that the flood evicted stay evicted. A session without a client identity is refused
-    // too, because it may belong to the flood.
+    // Sessions that the flood evicted stay evicted. A session with no client identity is refused too, because it might
+    // be one of those evicted sessions.
     let lost = flood.end - SESSIONS_MAX as u32 + 100 - 1;
     let count = group.count();
     for session in [flood.start, lost] {
@@ -504,7 +504,7 @@ fn a_snapshot_brings_back_what_was_forgotten() {
         assert_eq!(outcome(&mut restored, 3, 3), Outcome::NoSession);
         assert_eq!(outcome(&mut restored, 8, 4), Outcome::Done, "not forgotten");
     }
-    // An eviction floor is the highest evicted session number. The cases are floors that are out of
+    // An eviction floor is the highest evicted session number. The three damaged snapshots have floors that are out of
     // order, a client identity's floor below the common floor, and too many floors.
     let damaged = [(24, 9), (28, 0), (21, 2)];
     for (at, byte) in damaged {
@@ -529,8 +529,7 @@ fn a_snapshot_without_origins_is_read() {
     restored.begin_restore();
     restored.restore_piece(&bytes).expect("version 1");
     restored.end_restore().expect("all of it");
-    // This is the digest that the release with format version 1 computed and wrote into its
-    // manifest.
+    // The release that wrote format version 1 computed this digest, and stored it in its manifest.
     let then = 0x8875_c244_64ee_f2b4_d71f_15eb_a94d_4d6b;
     assert_eq!((restored.digest(), machine.digest()), (then, then));
 }
@@ -545,8 +544,7 @@ fn a_snapshot_that_knew_one_floor_is_read() {
     }
     let mut bytes = snapshot(&mut machine, 1 << 20);
     bytes[4] = 2;
-    // These are the snapshot's hash and the digest that the last release with format version 2
-    // produced from the same requests.
+    // The last release with format version 2 produced this snapshot hash and this digest from the same requests.
     let snapshot_then = 0x497d_d5a9_df37_83c6_05c0_9c91_57c5_6cda;
     let digest_then = 0xaf82_6aeb_2b51_2c68_35c4_d6d8_10e8_da30;
     assert_eq!(xxhash_rust::xxh3::xxh3_128(&bytes), snapshot_then);

@@ -1,4 +1,4 @@
-//! Tests that the blocking client waits for a read that takes longer than one of its attempts.
+//! Tests that the blocking client waits for a read that takes longer than the timeout of one attempt.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 #[test]
 fn a_read_that_outlasts_an_attempt_is_begun_once() {
     let mut cluster = summing(Io::Threads, 3, None);
-    // A new leader would begin the read again.
+    // Avoid elections, because a new leader would restart the read.
     cluster.options.election_timeout_ms = STABLE_MS;
     cluster.start_all();
     let mut client = cluster.client();

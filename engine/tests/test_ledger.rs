@@ -20,7 +20,7 @@ fn its_clock_expires_all_due_holds_until_it_is_reset_and_moves_no_other_clock()
         timeout: (7 * 86_400).into(),
         ..Transfer::new(id, 1, 1).between(1, 2).with_amount(1)
     };
-    // These are more holds than one log entry can expire.
+    // Create more holds (pending transfers) than a single log entry can expire.
     for holds in Vec::from_iter((1..=60_000).map(hold)).chunks(8_000) {
         client.create_transfers(holds)?.wait()?;
     }

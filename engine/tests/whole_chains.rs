@@ -33,7 +33,8 @@ fn exchange(number: u64) -> [Transfer; 2] {
     [legs[0].with_flags(TransferFlags::LINKED), legs[1]]
 }
 
-/// Runs `read` many times while exchanges are booked. It gets the number of the exchange that was begun last.
+/// Runs `read` many times while currency exchanges are being booked. `read` gets the number of the latest exchange that
+/// has begun.
 fn while_exchanging(read: impl Fn(&LedgerClient, u64)) {
     while_exchanging_in(&Bank::open(Io::Threads, 1, 2, 3), read);
 }

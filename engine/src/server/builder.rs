@@ -29,7 +29,7 @@ pub struct ServerBuilder {
 }
 
 impl ServerBuilder {
-    /// The shortest and the longest time that [`Self::cold_every`] sets.
+    /// The range of the intervals that [`Self::cold_every`] can set.
     pub const COLD_EVERY: RangeInclusive<Duration> = SupervisorBuilder::COLD_EVERY;
 
     pub(super) fn new(dir: PathBuf) -> Self {
@@ -41,8 +41,8 @@ impl ServerBuilder {
 
     node::forward_settings!();
 
-    /// Lets the gateway answer reads from this node's own replicas. A read may then miss the writes that
-    /// other clients have made within this bound. With `None`, every read is linearizable.
+    /// Lets the gateway answer reads from this node's own replicas. A read may then miss other clients' writes that are
+    /// more recent than `bound`. With `None`, every read is linearizable.
     pub fn stale_reads(mut self, bound: impl Into<Option<Duration>>) -> Self {
         let millis = |bound: Duration| u32::try_from(bound.as_millis()).unwrap_or(u32::MAX);
         self.supervisor.node.stale_reads_ms = bound.into().map(millis);
@@ -63,7 +63,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Keeps accounts in unnamed files in this folder, so that unused ones can leave memory.
+    /// Keeps accounts in unnamed files in this folder, so that the kernel can page out unused accounts.
     ///
     /// # Errors
     /// Returns the file system's error if such a file cannot be created there.

@@ -16,7 +16,7 @@ use node::config::size::ByteSize;
 use node::config::{Limits, Options, miniature};
 use node::storage::folder::Folder;
 
-/// The bytes of memory that an account needs, normally and if accounts are kept in files.
+/// The bytes of memory for one account. The second constant applies if accounts are kept in files.
 const ACCOUNT_BYTES: u64 = 180;
 const SPILLED_ACCOUNT_BYTES: u64 = 18;
 /// The bytes of memory that a pending transfer needs.
@@ -81,9 +81,10 @@ impl Memory {
         }
     }
 
-    /// Returns the numbers of rows to which a ledger's tables may grow if the layout has the default
-    /// limits. Accounts get a quarter of the memory, and pending transfers a sixteenth. `eighth` is one
-    /// group's share of an eighth of the memory.
+    /// Returns the maximum numbers of rows in a ledger's tables, which apply if the layout has the default limits.
+    ///
+    /// Accounts get a quarter of the memory, and pending transfers a sixteenth. `eighth` is one group's share of an
+    /// eighth of the memory.
     fn growth(&self, limits: Limits, eighth: u64) -> TableRows {
         let default = Limits::default();
         let account_bytes =

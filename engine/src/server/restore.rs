@@ -38,7 +38,8 @@ pub use crate::server::ledgers::chapter_rows;
 use crate::service::changes::Source;
 use crate::service::spill;
 
-/// Returns the restorer of the built-in ledger, which keeps accounts in files in `accounts_dir` if that is given.
+/// Returns the restorer of the built-in ledger. If `accounts_dir` is given, the ledger keeps its accounts in files in
+/// that folder.
 ///
 /// # Errors
 /// Fails if such a file cannot be created there.
@@ -62,7 +63,7 @@ pub fn restore(
     restorer(options.accounts_dir.as_deref())?.restore(options, at, report)
 }
 
-/// Keeps the folder as a standby of the ledger; see [`Restorer::follow`].
+/// Runs a standby, which keeps the folder up to date with the ledger's backup; see [`Restorer::follow`].
 ///
 /// # Errors
 /// Returns the errors of that method.

@@ -1,4 +1,5 @@
-//! The real server as a temporary ledger for an application's tests, which can reset it and advance its clock.
+//! A real server with a temporary ledger, for an application's tests. The tests can reset the ledger and advance its
+//! clock.
 //!
 //! It cannot be given a data folder and has no peers, so neither a reset nor a step of the clock can affect real data.
 
@@ -26,7 +27,8 @@ use node::runtime::driver::bind;
 
 /// The cluster number that TigerBeetle reserves for tests.
 const CLUSTER: u64 = 0;
-/// A core notices a step of its clock at its next heartbeat, which comes after an eighth of this time.
+/// The election timeout. A core notices a jump of its clock at its next heartbeat, and heartbeats are an eighth of this
+/// time apart.
 const ELECTION_TIMEOUT_MS: u64 = 80;
 /// The clock is advanced in steps, each of which ends this long after the next expiry. Holds that were created at about
 /// the same time therefore expire in one step.
@@ -43,7 +45,7 @@ pub struct TestLedger {
     clock: Arc<TestClock>,
 }
 
-/// Returns a free port, and the socket that keeps the kernel from giving it to anybody else.
+/// Returns a free port, and a socket that reserves the port while it is open.
 fn free_port() -> io::Result<(SocketAddr, Socket)> {
     let socket = bind((Ipv4Addr::LOCALHOST, 0).into())?;
     let address = socket.local_addr()?.as_socket();
@@ -51,7 +53,7 @@ fn free_port() -> io::Result<(SocketAddr, Socket)> {
 }
 
 impl TestLedger {
-    /// Starts the ledger, and returns when it takes payments.
+    /// Starts the ledger, and returns once the ledger accepts payments.
     ///
     /// # Errors
     /// Fails if the machine has no port, thread or temporary folder for it.
@@ -82,7 +84,7 @@ impl TestLedger {
         Ok(ledger)
     }
 
-    /// Returns the server, which has the clients and the addresses.
+    /// Returns the server, which provides clients and its addresses.
     #[must_use]
     pub fn server(&self) -> &Server {
         &self.server
@@ -104,7 +106,8 @@ impl TestLedger {
         SystemTime::UNIX_EPOCH + Duration::from_nanos(self.server.clock().wall())
     }
 
-    /// Advances the ledger's clock, and returns when the holds that are then due have expired, each at its own time.
+    /// Advances the ledger's clock, and waits until all holds that become due have expired. Each hold expires at its
+    /// own deadline.
     ///
     /// # Errors
     /// Returns `InvalidInput` if the clock would reach the year 2200, and another error if the server does not answer.

@@ -1,4 +1,4 @@
-//! The ledger's access table: the operations that each role in a certificate's name may send.
+//! Access control: which operations a connection may send, depending on the role in its certificate's name.
 
 use ledger::operations::{OPERATIONS, Operation, Role};
 use net::tls::name::Holder;
@@ -7,7 +7,7 @@ pub use node::network::access::{NAMED, core_operations};
 
 /// Returns true if a connection with this certificate may send this operation to a core.
 ///
-/// The ledger's table of operations and that of the shard list the roles which may send each operation.
+/// The permitted roles come from two tables of operations, the ledger's and the shard's.
 #[must_use]
 pub fn allows(holder: &Holder, operation: u8) -> bool {
     allows_with(holder, operation, |holder| {

@@ -51,7 +51,8 @@ struct RunnerState {
     spawned: RefCell<Vec<LocalProcedure<'static, ()>>>,
 }
 
-/// A procedure's access to the groups, to other regions and to the time. Clones share one [`Runner`].
+/// The handle through which a procedure calls groups and other regions, and reads the time. Clones share one
+/// [`Runner`].
 #[derive(Clone)]
 pub(crate) struct Calls {
     port: Port<(Ask, Consistency), Outcome>,
@@ -147,8 +148,8 @@ impl Calls {
             return Bytes::new();
         };
         if map.has_lost(cluster) {
-            // A region that the map of regions declares lost is treated as if it had come back with
-            // empty disks.
+            // If the map of regions marks a region as lost, answer as that region would if it had restarted with empty
+            // disks.
             let count = call.body.len() / size_of::<Resolve>();
             return Answer::default().as_bytes().repeat(count).into();
         }
@@ -175,7 +176,7 @@ pub struct Runner {
     pub(crate) calls: Calls,
     caller: Option<Caller>,
     procedures: Vec<LocalProcedure<'static, ()>>,
-    /// The token of each open call by its id, with the time at which it was made and its deadline.
+    /// Maps the id of each open call to its token, its start time and its deadline.
     open: BTreeMap<u64, (u64, Time, Time)>,
     effects: Vec<Effect>,
     swept_at: Time,
@@ -249,7 +250,7 @@ impl Runner {
             .spawn(async move { _ = calls.request(call.group, call.operation, call.body).await });
     }
 
-    /// Takes an answer as [`Coordinator::answer`] does.
+    /// Handles an answer; see [`Coordinator::answer`].
     pub fn answer(&mut self, from: u32, head: &ReplyHead, body: Bytes, now: Time) {
         self.answered_at = now;
         self.coordinator
@@ -257,22 +258,22 @@ impl Runner {
         self.calls.shared.has_pool.set(self.coordinator.has_pool());
     }
 
-    /// Learns that the request with this id could not be sent.
+    /// Records that the request with this id could not be sent.
     pub fn unreachable(&mut self, id: u64, now: Time) {
         self.coordinator.unreachable(id, now);
     }
 
-    /// Learns that the connection to a core or a peering port was lost.
+    /// Records that the connection to a core or a peering port was lost.
     pub fn upstream_lost(&mut self, node_index: usize, core: u16, now: Time) {
         self.coordinator.upstream_lost(node_index, core, now);
     }
 
-    /// Learns how many cores a node has.
+    /// Records how many cores a node has.
     pub fn set_cores(&mut self, node_index: usize, cores: u16, now: Time) {
         self.coordinator.set_cores(node_index, cores, now);
     }
 
-    /// Returns the time at which [`Self::turn`] has work, unless an answer arrives earlier.
+    /// Returns the time at which [`Self::turn`] must next be called, unless an answer arrives earlier.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
         let sweep = (!self.open.is_empty()).then(|| self.swept_at.plus(SWEEP_NS));
@@ -284,7 +285,7 @@ impl Runner {
             .min()
     }
 
-    /// Runs the procedures as far as they get, and returns the requests to send.
+    /// Runs the procedures until they all wait, and returns the requests to send.
     pub fn turn(&mut self, now: Time) -> Vec<Effect> {
         while self.wake(now) {
             let procedures = &mut self.procedures;

@@ -41,8 +41,7 @@ pub enum ChangesError {
          ledger; read it again from an earlier cursor"
     )]
     UnknownCursor(Cursor),
-    /// This group does not contain the event that a [`Position`] records as the last one read from the
-    /// group.
+    /// A [`Position`] records the last event that was read from this group, but the group does not contain that event.
     #[error(
         "group {0} does not contain what this cursor has seen of it: the ledger was restored from a \
          backup, the cursor is that of another cluster, or the client may no longer read that change's \
@@ -64,7 +63,8 @@ impl Client {
         group: GroupId,
         after: Option<Cursor>,
     ) -> Result<Vec<(Change, Cursor)>, ChangesError> {
-        // The stream of one group goes on after a split, whichever directory this client has last read.
+        // Drop the cached directory, so that the group does not refuse this read after a split. Its stream continues
+        // anyway.
         self.forget_directory();
         self.changes_after(group, after, CHANGES_MAX)
     }
@@ -98,8 +98,8 @@ pub trait Source {
     /// Fails if the group cannot be read.
     fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError>;
 
-    /// Returns a directory with all reassignments of ledgers that concern this group, or `None` if
-    /// there are none. The directory of group 0 has the reassignments of all groups.
+    /// Returns a directory that lists every move of ledgers to or from this group, or `None` if there are none. The
+    /// directory of group 0 has the reassignments of all groups.
     fn reassignments(&mut self, group: GroupId) -> Result<Option<Directory>, ClientError> {
         match self.query(group, GET_DIRECTORY, &[]) {
             Err(ClientError::Refused(_)) => Ok(None),
@@ -140,7 +140,8 @@ pub trait Source {
         Ok(lookup.finish())
     }
 
-    /// Returns the attachments and value dates of those of a group's changes that have any, by the changes' numbers.
+    /// Returns the attachments and value dates of a group's changes, keyed by change number. Changes that have neither
+    /// are omitted.
     ///
     /// # Errors
     /// Fails like [`Self::query`].
@@ -178,7 +179,8 @@ pub trait Source {
     }
 }
 
-/// Reads one reply of `get_changes` without placeholders, except for the first change and for bookmarks.
+/// Reads one reply of `get_changes`, and asks the group to omit placeholders for internal rows. The first change and
+/// bookmarks (positions from which a reader can resume) may still be placeholders.
 fn read_reply(
     source: &mut (impl Source + ?Sized),
     group: GroupId,
@@ -201,11 +203,12 @@ fn read_reply(
     source.records(group, GET_CHANGES, filter.as_bytes())
 }
 
-/// Changes with their cursors, and the cursor of the last bookmark if one follows them.
+/// A list of changes with their cursors. If a bookmark follows the changes, the cursor of the last bookmark comes
+/// second.
 type ChangesRead = (Vec<(Change, Cursor)>, Option<Cursor>);
 
-/// Acts as [`Source::changes_after`], and also returns how far the rows after the last change were skipped. With an
-/// `account`, most changes that do not name it are skipped too.
+/// Acts as [`Source::changes_after`], and also returns a cursor past any rows that were skipped after the last change.
+/// With an `account`, most changes that do not name it are skipped too.
 fn read_changes(
     source: &mut (impl Source + ?Sized),
     group: GroupId,

@@ -1,4 +1,4 @@
-//! The byte-level client of the node, with the calls that only a cluster of ledgers answers.
+//! Wraps the node's byte-level client, and adds the calls that are specific to the ledger.
 
 mod amendments;
 mod cut;
@@ -13,8 +13,8 @@ pub use node::client::{ClientError, discovery, log_reader, members};
 use node::config::Layout;
 use node::network::tls::Tls;
 
-/// A blocking client that sends one request at a time to a group's leader. It has all methods of
-/// [`node::Client`], and adds those that read a ledger's changes, directory and cuts.
+/// A blocking client that sends one request at a time to a group's leader. It has all methods of [`node::Client`], and
+/// adds those that read a ledger's changes, directory and consistent cuts.
 #[derive(Debug)]
 pub struct Client(node::Client);
 

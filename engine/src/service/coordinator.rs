@@ -98,10 +98,10 @@ use node::client::upstreams::Found;
 use node::config::{Layout, cluster_number};
 use node::telemetry::gateway::Counters;
 
-/// The special timestamp in a ping by which a ledger client asks whether its read is in progress.
-/// TigerBeetle's clients send their clock's value there, which is never this high.
+/// A ledger client sends a ping with this timestamp to ask whether its read is in progress. TigerBeetle's clients send
+/// their clock's value there, which is never this high.
 pub(crate) const IS_READING: u64 = u64::MAX;
-/// The time in a pong which confirms that the read is in progress. Any other pong repeats the time of its ping.
+/// The timestamp of a pong that confirms that the read is in progress. Any other pong echoes the timestamp of its ping.
 pub(crate) const READING: u64 = u64::MAX - 1;
 
 /// The id of a client connection: its slot in the gateway's table, a serial number, and its client identity.
@@ -205,15 +205,16 @@ impl Coordinator {
         self
     }
 
-    /// Lets a gateway's reads miss the writes of other clients from the last `bound_ms` milliseconds.
+    /// Allows stale reads at a gateway: a read may miss the writes that other clients made in the last `bound_ms`
+    /// milliseconds.
     #[must_use]
     pub(crate) fn with_stale_reads(mut self, bound_ms: Option<u32>) -> Self {
         self.stale_reads.bound_ms = bound_ms;
         self
     }
 
-    /// Sends keep-alives for the idle sessions that new registrations, at any thread of the
-    /// gateway, could otherwise evict.
+    /// Sends keep-alives for idle sessions, so that new registrations at any of the gateway's threads do not evict
+    /// them.
     pub(crate) fn follow_registrations(&mut self, now: Time, out: &mut Vec<Effect>) {
         (self.sessions).send_keep_alives(&mut self.sub_requests, now, out);
     }
@@ -229,10 +230,11 @@ impl Coordinator {
         self
     }
 
-    /// Replaces the map of regions given to [`Self::in_region`] by one that [has passed the check for
-    /// harmful changes](Regions::check_change), and sets the routes. The peering ports that no earlier
-    /// map had get the next node indexes. A request in flight goes on with the new map, as it would if
-    /// its client repeated it at another gateway.
+    /// Replaces the map of regions that was given to [`Self::in_region`], and sets the routes.
+    ///
+    /// The new map must have passed [the check for harmful changes](Regions::check_change). New peering ports get the
+    /// next free node indexes. A request in flight continues with the new map, as it would if its client repeated it at
+    /// another gateway.
     pub fn change_map(&mut self, map: &Arc<Regions>, routes: Routes) {
         if let Some(remote) = &mut self.sub_requests.routing.remote {
             remote.change(Arc::clone(map), None, routes);
@@ -315,8 +317,8 @@ impl Coordinator {
         }
     }
 
-    /// Schedules a retry for every sub-request that has timed out, and forgets the leader of its
-    /// group. A read does not time out while its core confirms that it is in progress.
+    /// Schedules a retry for every sub-request that has timed out, and forgets the leader of its group. A read does not
+    /// time out while its core reports the read as in progress.
     pub fn sweep(&mut self, now: Time) {
         let (reads, sub_requests) = (&mut self.reads, &mut self.sub_requests);
         let late = sub_requests.late(|id| reads.confirmed_at(id), now);
@@ -337,12 +339,12 @@ impl Coordinator {
         self.sub_requests.upstream_lost(node_index, core, now);
     }
 
-    /// Learns how many cores a node has. Until then, it is taken to have those of the layout.
+    /// Records how many cores a node has. Until this is called, the number in the layout is assumed.
     pub fn set_cores(&mut self, node_index: usize, cores: u16, now: Time) {
         self.sub_requests.set_cores(node_index, cores.max(1), now);
     }
 
-    /// Returns the core that serves the sub-request with this id on a node, unless it has ended.
+    /// Returns the core of a node that serves the sub-request with this id, or `None` if the sub-request has ended.
     pub(crate) fn core_for(&self, id: u64, node_index: usize) -> Option<u16> {
         let group = self.sub_requests.all.get(&id)?.group;
         Some(self.sub_requests.routing.core_of(node_index, group))
@@ -390,16 +392,16 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether this client's session ended before any part of its last request was
-    /// executed, and clears that record. Such a request can safely be sent again in a new session.
+    /// Returns whether this client's session ended before any part of its last request was executed, and resets that
+    /// flag. Such a request can safely be sent again in a new session.
     pub(crate) fn take_untouched(&mut self, client: u128) -> bool {
         let untouched = &mut self.sessions.untouched;
         let index = untouched.iter().position(|&known| known == client);
         index.map(|index| untouched.swap_remove(index)).is_some()
     }
 
-    /// Lets the next request of this client, a read with the session 0, begin without a check of its
-    /// session. A ledger client reads in this way because registering a session would need a leader.
+    /// Skips the session check for this client's next request, which must be a read with the session number 0. A ledger
+    /// client reads this way because registering a session would need a leader.
     pub(crate) fn admit_reader(&mut self, client: u128, now: Time) {
         let known = Known::new(0, 0, Release::MAX, now);
         self.sessions.known.insert(client, known);

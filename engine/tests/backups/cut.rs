@@ -22,7 +22,7 @@ const ONCE: &[Once] = &[Once {
     result_bytes: 16,
 }];
 
-/// Returns a session's body with an empty batch, and then a batch with one account.
+/// Returns the body of a request with two batches: an empty batch, and a batch with one account.
 fn batches(account: &Account) -> Vec<u8> {
     let mut trailer = [0xff; 128];
     trailer[122..].copy_from_slice([1_u16, 0, 2].as_bytes());

@@ -16,7 +16,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::backups::replay::{Cluster, empty};
 
-/// Returns the body of the request that gives an account of the ledger 1 this attachment.
+/// Returns the body of a request that sets this attachment on an account in ledger 1.
 pub(crate) fn replacement(account: u128, attachment: &[u8]) -> Vec<u8> {
     let mut events = Events::default();
     events.replacement(account, 1, attachment, [0; 16], 0);

@@ -1,4 +1,4 @@
-//! Tests the restore point maker against real ledgers.
+//! Tests the *maker*, which is the service that creates the backup's restore points, against real ledgers.
 
 mod cluster;
 mod cost;
@@ -118,8 +118,8 @@ fn times_rise_over_a_change_of_leader_and_when_clocks_step() {
     cluster.pass(10, &[1]);
     assert!(cluster.report().newest > before);
 
-    // The reported age includes the changes of a group whose clock is far ahead, because restore
-    // points lack them until the other groups' times catch up.
+    // The clock of one group is far ahead, so restore points lack its changes until the other groups' times catch up.
+    // The reported age of the backup must include those changes.
     cluster.groups[1].borrow_mut().skew = 30 * DAY;
     let change = cluster.write(1, 0);
     assert!(cluster.pass(10, &[0]) > 8 * SECOND);
@@ -140,8 +140,7 @@ fn the_age_stays_below_five_seconds_with_a_store_that_takes_100_ms() {
     cluster.memory().has_locks = true;
     cluster.start_maker();
     cluster.pass(12, &[0, 1, 2, 3]);
-    // 650 seconds are long enough for checkpoints of the manifests, and for the maker's second full
-    // survey of the store.
+    // In 650 seconds the manifests get checkpoints, and the maker lists the whole store for the second time.
     let ages = (0..650).map(|_| {
         (0..4).for_each(|group| _ = cluster.write(group, 0));
         cluster.pass(1, &[])
@@ -191,8 +190,8 @@ fn moments_wait_for_the_store_and_the_groups_and_go_on_without_help() {
         }
     }
 
-    // A leader forgets its barrier (the entry up to which it must upload) before it has uploaded it, and nothing
-    // changes afterwards.
+    // A leader restarts and forgets its barrier, which is the entry up to which it must upload the log. The upload has
+    // not happened yet, and no later write follows.
     cluster.groups[1].borrow_mut().uploads = false;
     let change = cluster.write(1, 0);
     cluster.pass(5, &[]);

@@ -1,5 +1,7 @@
-//! Restores, verifications and rebuilds of a backup whose old history has lost files. These files are
-//! chapters, which hold past transfers, and volumes, which form a tree of indexes over them.
+//! Tests restoring, verifying and rebuilding a backup that has lost files of its old history.
+//!
+//! These files are *chapters*, which hold past transfers, and *volumes*, which form a tree of indexes over the
+//! chapters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,15 +34,15 @@ fn key_provider(names: &[&str]) -> Box<FileKeeper> {
     Box::new(FileKeeper::parse(&String::from_iter(names.iter().map(line))).unwrap())
 }
 
-/// A cluster whose volume maintenance uploads its old history.
+/// A cluster that has uploaded its old history to the store.
 struct Aged {
     cluster: Cluster,
     disk: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Aged {
-    /// Returns an encrypted backup with nine volumes and their parent, and a stored snapshot in
-    /// every 25th second. Clusters with another `delay` have other timestamps.
+    /// Returns an encrypted backup with nine index volumes, one parent volume, and a stored snapshot every 25 seconds.
+    /// `delay` shifts all timestamps.
     fn new(delay: u64) -> Self {
         let runner = Runner::new(Memory::new().with_keeper(key_provider(&["a"])), true);
         let mut fixture = FakeBackup::on(runner, 1);
@@ -161,7 +163,8 @@ impl Aged {
         name
     }
 
-    /// Returns five file numbers: an old chapter, and an index volume's table and head per height.
+    /// Returns five file numbers: an old chapter, and the table file and the head file of one index volume at each of
+    /// two heights.
     fn samples(&self) -> [u64; 5] {
         let file = |height: u64, kind: u64, ordinal: u64| {
             1 << 63 | height << 59 | kind << 57 | ordinal << (3 * height + 6)
@@ -181,7 +184,7 @@ impl Aged {
         self.fixture().route(None).unwrap()
     }
 
-    /// Restores the newest time, and returns the findings too.
+    /// Restores the newest time, and also returns the problems that the restore found.
     fn restore(
         &mut self,
         disk: &MemoryStore,
@@ -273,8 +276,8 @@ fn a_restore_ends_although_the_old_history_is_that_of_another_cluster() {
         aged.set(&mixed, &["a"]);
         assert!(!aged.defects(true, true).is_empty());
         if has_other_chapters {
-            // Remove the older stored snapshots. They include some of the replaced chapters, which only
-            // a download would reveal.
+            // Remove the older stored snapshots, because they refer to some of the replaced chapters. Only a download
+            // would reveal that those chapters have changed.
             let names = aged.fixture().names(&name::states_of(0));
             (names[..2].iter()).for_each(|state| aged.fixture().runner.objects().lose(state));
         }
@@ -302,7 +305,7 @@ fn a_restore_in_place_lists_the_old_history_and_makes_what_is_missing() {
     }
 }
 
-/// Brings a replay through these times as a standby does, and finishes it at the last one.
+/// Replays the log up to each of these times in turn, as a standby does, and finishes the restore at the last time.
 fn follow(aged: &mut Aged, disk: &MemoryStore, times: &[u64], copies: bool) {
     let routes = Vec::from_iter(
         times
@@ -360,8 +363,8 @@ fn a_chapter_that_the_log_cannot_give_fails_a_restore_unless_its_loss_is_accepte
         assert_eq!(refusal, ReplayError::ChapterLost { group: 0, cause });
     }
     let (_, findings) = aged.restore(&MemoryStore::new(1), (false, true)).unwrap();
-    // The only stored snapshot before chapter 40 refers to the chapters 2 and 3 as old history, but a replay from
-    // it reads neither.
+    // Chapter 40 is rebuilt from the only stored snapshot before it. That snapshot refers to chapters 2 and 3 as old
+    // history, but the replay reads neither.
     let cause = ObjectError::Missing(name::history_block(0, 40, 0, 0));
     let (group, chapters) = (0, 2..4);
     let expected = [

@@ -23,7 +23,7 @@ use crate::backups::replay::Cluster;
 
 type Key = Vec<u8>;
 
-/// The keys that a cluster has had, and the times of its restore points.
+/// The attachment keys that a cluster has used, and the times of its restore points.
 struct Past {
     erased: Vec<Key>,
     kept: Vec<Key>,
@@ -55,14 +55,15 @@ impl Cluster {
         Vec::from_iter(keys.into_iter().map(|key| body[key.bytes].to_vec()))
     }
 
-    /// Runs a cluster in which the account 1 has an erasure between two attachments, and the account 2 has none.
+    /// Runs a cluster in which account 1 gets an attachment, has it erased, and gets another. Nothing of account 2 is
+    /// erased.
     fn with_erasure(fixture: FakeBackup) -> (Self, Past) {
         let mut cluster = Self::on(fixture);
         cluster.level = 7;
         cluster.second();
         let mut kept = cluster.attach_encrypted(&[(1, "Erika"), (2, "Max")]);
         let mut erased = vec![kept.remove(0)];
-        // The same attachment many times makes an entry that is packed.
+        // Repeat the same attachment many times, so that the leader packs (compresses) the entry.
         erased.extend(cluster.attach_encrypted(&[(1, "Erika Muster"); 20]).pop());
         cluster.state();
         let before = cluster.second();
@@ -98,8 +99,8 @@ impl Cluster {
         self.fixture.publish(segment);
     }
 
-    /// Runs a redaction some days later. Returns the days until the backup gives up the unencrypted attachments,
-    /// and whether it reports that as a failure.
+    /// Advances the clock by `days` and runs a redaction. Returns the days left until the part of the backup with
+    /// unencrypted attachments is deleted, and whether this is reported as a failure.
     fn notice_after(&mut self, days: u64, period: Option<u64>) -> Option<(u64, bool)> {
         self.fixture.wall += days * DAY;
         let mut redaction = GroupRedaction::default();
@@ -157,7 +158,7 @@ impl Cluster {
         })
     }
 
-    /// Checks the attachments after a restore to each time, which also compares the ledger's digests.
+    /// Restores each time in `past`, and checks the attachments. Each restore also verifies the ledger's digests.
     fn assert_restores(&mut self, past: &Past) {
         for (time, expected) in past.times.into_iter().zip([["", "Max"], ["Emil", "Max"]]) {
             let machine = self.restored_to(time);
@@ -319,8 +320,8 @@ fn the_times_that_need_an_erased_text_of_level_6_are_given_up_after_a_notice() {
     };
     assert_eq!(cluster.notice_after(0, None), Some((30, false)));
     assert_eq!(cluster.notice_after(25, None), Some((5, true)));
-    // A configured retention period replaces the period of notice. After a start without retention, the notice
-    // begins again.
+    // If a retention period is configured, it is the waiting time before the deletion. After a start without retention,
+    // the wait begins again.
     assert_eq!(
         cluster.notice_after(9, Some(90 * 86_400)),
         Some((90, false))

@@ -1,4 +1,4 @@
-//! Replays of a real ledger's log, compared with the states that the ledger went through.
+//! Tests that replaying a real ledger's log reproduces the states that the ledger went through.
 
 use std::sync::LazyLock;
 
@@ -33,7 +33,7 @@ use zerocopy::IntoBytes;
 use crate::backups::commands::{attach_due, command, take_snapshot};
 use crate::backups::fake_backup::{FakeBackup, SECOND, seal};
 
-/// The transfers of one entry, and the rows of a chapter.
+/// The number of transfers in one entry, and the number of rows in a chapter.
 const BATCH: u64 = 10;
 const CHAPTER_ROWS: usize = 16;
 
@@ -56,8 +56,8 @@ pub(crate) struct Cluster {
     pub(crate) fixture: FakeBackup,
     pub(crate) machine: Sessions<Ledger>,
     pub(crate) chapters: Vec<Vec<u8>>,
-    /// True to cut each chapter file of a stored snapshot into two blocks. Its objects then differ from
-    /// those of the same chapter uploaded as old history.
+    /// True to cut each chapter file of a stored snapshot into two blocks. The chapter is then stored as different
+    /// objects than when it is uploaded as old history.
     pub(crate) splits_chapters: bool,
     pub(crate) level: u8,
     /// For each batch of transfers, its first timestamp and the ledger's digest before it.
@@ -65,7 +65,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Runs for `seconds` seconds, with a restore point in each, and a stored snapshot in every fifth.
+    /// Runs for `seconds` seconds, with a restore point every second and a stored snapshot every five seconds.
     pub(crate) fn after(seconds: u64) -> Self {
         let mut cluster = Self::on(FakeBackup::new(1));
         for second in 1..=seconds {
@@ -106,7 +106,7 @@ impl Cluster {
     pub(crate) fn second(&mut self) -> u64 {
         self.fixture.wall += SECOND;
         self.pay(0);
-        // An upload receipt's bytes must not reach the ledger, whatever they look like.
+        // An upload receipt must never be applied to the ledger, even if its bytes look like a valid command.
         let account = Account::new(self.fixture.wall.into(), 1, 1);
         self.append(
             EntryKind::Receipt,

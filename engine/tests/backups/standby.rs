@@ -99,8 +99,8 @@ fn a_standby_knows_its_history_by_its_moment_and_else_by_the_marks_in_the_log() 
     (own.fixture.runner.objects()).lose(&name::moment(reached.time));
     assert!(goes_on(&mut own));
 
-    // A two-second-old copy of the cluster is started later, and its backup advances beyond the
-    // standby's position.
+    // Start a copy of the cluster from an earlier state, and let the copy's backup advance beyond the standby's
+    // position.
     let mut copy = Cluster::after(1);
     copy.fixture.wall += 60 * SECOND;
     for _ in 0..4 {

@@ -58,7 +58,7 @@ pub(super) struct Cluster {
     /// `parent`.
     context: u128,
     parent: u128,
-    /// The stand-in for the operator and the node services, if this cluster's groups are being split.
+    /// Simulates the operator and the nodes' services that split groups. `None` if this cluster has no splits.
     pub(super) splitter: Option<Splitter>,
     layout: Layout,
 }
@@ -123,7 +123,7 @@ impl Cluster {
         self.session = self.finish(effects).expect("a session").0;
     }
 
-    /// Registers a further client. It can send requests only while the groups are [lent](Self::lend) to it.
+    /// Registers another client, which can send requests only while this cluster [lends](Self::lend) it the groups.
     pub(super) fn another_client(&mut self, client: u128) -> Self {
         let mut other = Self::without_groups(self.layout.clone(), client);
         self.lend(&mut other, Self::register);
@@ -139,7 +139,7 @@ impl Cluster {
         result
     }
 
-    /// Replaces the gateway by one that knows nothing yet.
+    /// Replaces the gateway's coordinator by a new one with empty caches.
     pub(super) fn restart_coordinator(&mut self) {
         self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
     }

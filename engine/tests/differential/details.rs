@@ -1,4 +1,5 @@
-//! Compares several groups with the reference model, on requests that have details.
+//! Compares a cluster of several groups with the reference model, on requests with details (attachments, value dates
+//! and conditions).
 
 use machine::state_machine::StateMachine;
 use std::collections::BTreeMap;
@@ -53,8 +54,8 @@ impl Run {
         (first..first + length).map(|at| (at % 251) as u8).collect()
     }
 
-    /// Draws random details. A condition names the account's present version, which earlier events of the request
-    /// may change.
+    /// Generates random details. A condition requires the account's current version, which earlier events of the
+    /// request may change.
     fn details_for(&mut self, event: &Transfer) -> Details {
         let mut details = Details::attaching(self.attachment());
         details.value_date =
@@ -95,8 +96,8 @@ impl Run {
             )
         };
         let statuses = fold(self.cluster.call(operation, &[events]));
-        // Only a gateway's coordinator may be sent a request twice, and only the runs with group splits
-        // have one.
+        // Retry only in the runs with group splits. Only those use a gateway's coordinator, which accepts a request
+        // twice.
         if self.cluster.splitter.is_some() && self.random.below(4) == 0 {
             assert_eq!(
                 self.cluster.repeat(operation, &[events]).map(fold).as_ref(),
@@ -164,7 +165,7 @@ impl Run {
             )
         }));
         self.create_accounts(&events);
-        // With splits the test uses a gateway's coordinator, through which no client replaces attachments.
+        // Runs with splits use a gateway's coordinator, and a gateway's clients cannot replace attachments.
         if self.cluster.splitter.is_none() {
             let (mut body, mut expected) = (pieces::Events::default(), Vec::new());
             for _ in 0..6 {
@@ -189,7 +190,7 @@ impl Run {
         }
     }
 
-    /// Closes or reopens a ledger at one of the value dates that are drawn, or directly beside it.
+    /// Closes or reopens a ledger's period, at or next to one of the value dates that the test generates.
     fn change_period(&mut self) {
         let ledger = 1 + self.random.below(LEDGERS) as u32;
         let date = (1 + self.random.below(2)) << (40 + 10 * self.random.below(2));
@@ -217,7 +218,8 @@ impl Run {
         assert_eq!(found, [expected.number()], "seed {}: {change:?}", self.seed);
     }
 
-    /// Checks that a statement by value date would find each of these transfers in both of its accounts.
+    /// Checks that each of these transfers would appear in both of its accounts' statements, if those are selected by
+    /// value date.
     fn check_value_dates(&mut self, ids: &[u128]) {
         let transfers: Vec<Transfer> = self.cluster.call(op::LOOKUP_TRANSFERS, &[ids]);
         for one in transfers {
@@ -290,7 +292,7 @@ impl Run {
             match self.random.below(10) {
                 0 => {
                     self.cluster.wall += 1_400_000_000_000;
-                    // An idle group would not process its expiries.
+                    // Send a transfer to every ledger, because an idle group would not process its expiries.
                     self.create_transfers(&Vec::from_iter(
                         (1..=LEDGERS as u32)
                             .map(|at| (Transfer::new(0, at, 1), Details::default())),

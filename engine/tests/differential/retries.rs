@@ -1,5 +1,5 @@
-//! Tests that a retry gets the first answer, even if the lookups for posts that name no ledger find other pending
-//! transfers by then.
+//! Tests that a retry gets the same answer as the first attempt, even if its lookups of pending transfers have
+//! different results. A post needs such a lookup if it omits its ledger.
 
 use engine::{CreateResult, CreateTransferStatus as S, Transfer, TransferFlags as F};
 use ledger::instruction::operation as op;

@@ -125,8 +125,9 @@ impl Caller {
         }
     }
 
-    /// Repeats a request with this number until it is answered, and stores the reply's context. Repeats
-    /// are needed because a gateway may ignore the request in favour of a leader that is gone.
+    /// Repeats a request with this number until it is answered, and stores the reply's context.
+    ///
+    /// A gateway may ignore the first copy, because it expects a leader that has stopped to answer it.
     pub(crate) fn repeat_until_answered(&mut self, bytes: &[u8], number: u32) -> (Reply, Bytes) {
         let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         while SystemClock.now() < deadline {

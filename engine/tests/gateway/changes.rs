@@ -130,7 +130,7 @@ fn every_kind_of_change_is_told_in_order_with_the_balances_after_it() {
         resolve(6, 3, TransferFlags::VOID_PENDING_TRANSFER, 0),
     ];
     assert_eq!(caller.create_transfers(&events), [CREATED; 6]);
-    // Without any writes, the last reservation still expires.
+    // The last pending transfer must expire even though no further write arrives.
     wait_until("it expires", || changes(&mut caller, 0, 100).len() >= 7);
     let received = changes(&mut caller, 0, 100);
     let kinds: Vec<(u128, u8)> = received

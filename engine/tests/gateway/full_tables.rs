@@ -21,7 +21,7 @@ use crate::gateway::{Bank, CREATED};
 fn requests_wait_whole_at_a_full_table_until_its_limit_is_raised() {
     let bank = Bank::open(Io::Threads, 1, 1, 1);
     let mut callers = [1, 2].map(|client| Caller::registered(bank.gateway(0), client));
-    // Each request fits alone but not both together, so both may be admitted to the log.
+    // The table has room for either request but not for both, so both may pass the check before the log.
     for (caller, first) in callers.iter_mut().zip([1, 10_001]) {
         let accounts: Vec<_> = (first..first + 8000).map(|id| account(id, 1)).collect();
         caller.send(&caller.bytes_of(1, CREATE_ACCOUNTS, &batch(accounts.as_bytes(), 128)));

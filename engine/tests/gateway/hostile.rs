@@ -101,7 +101,7 @@ fn sizes_and_counts_that_lie_are_refused() {
         lying[at] = before;
         is_served(&mut customer, 200 + at as u128);
     }
-    // A valid request with a very large number of empty batches must be answered batch for batch.
+    // A valid request with a very large number of empty batches must get a reply with the same number of batches.
     let counts = vec![0_u16; 60_000];
     let mut body = Vec::new();
     batches::close(&mut body, 0, &counts, 128);
@@ -185,8 +185,7 @@ fn a_flood_of_sessions_from_one_address_ends_nobody_elses() {
         }
         crowd.push(hostile);
     }
-    // Wait until the admitted registrations are answered. They are more than a group's session
-    // table holds.
+    // Wait until the admitted registrations are answered. Their number exceeds the size of a group's session table.
     wait_until("the flood was let in up to its bound", || {
         bank.count(0, "replies") > REGISTERS_PER_ORIGIN && bank.count(0, "flooded") > 0
     });
@@ -206,8 +205,7 @@ fn a_flood_that_writes_to_another_group_ends_nobody_elses_session_there() {
     let opened = customer.create_accounts(&[account(1, 1), account(2, 1)]);
     assert_eq!(opened, [CREATED; 2]);
     let mut quiet = Caller::registered(bank.gateway(0), 2);
-    // Register one and a half times as many sessions as the group stores, and write to the group
-    // with each.
+    // Register 1.5 times as many sessions as the group can store, and write to the group in each session.
     let count = SESSIONS_MAX as u128 * 3 / 2;
     let mut hostile = caller_from(2, &bank, 0);
     for client in 0..count {

@@ -47,7 +47,7 @@ fn a_follower_leaves_a_request_to_the_leader_and_takes_up_what_comes_twice() {
     assert!(other.hears_nothing_for(Duration::from_millis(100)));
     other.send(&bytes);
     assert_eq!(statuses(&other.reply().1), [CREATED]);
-    // A client with an old view is served at once.
+    // A client whose view number (which names the leader) is outdated is served at once.
     caller.envelope.view = 0;
     let mut lost = caller.reconnect(bank.gateway(follower));
     lost.number = 1;
@@ -83,7 +83,7 @@ fn a_query_that_reaches_all_gateways_is_executed_by_one() {
     let mut caller = Caller::registered(bank.gateway(leader(&bank, 0)), 7);
     let accounts = [account(1, 1), account(2, 2)];
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 2]);
-    // With this view number, no gateway ignores the request in favour of the leader's gateway.
+    // With this view number, every gateway serves the request itself, and does not leave it to the leader's gateway.
     caller.envelope.view = u32::MAX;
     let mut filter = QueryFilter::new_zeroed();
     filter.limit = 2.into();

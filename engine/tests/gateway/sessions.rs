@@ -269,7 +269,7 @@ fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
     forgets_only_who_is_gone(1);
 }
 
-/// The short-lived sessions are served by other gateway threads than the two long-lived ones.
+/// The gateway serves the short-lived sessions and the two long-lived sessions on different threads.
 #[test]
 fn registrations_at_other_threads_of_the_gateway_end_no_quiet_session() {
     forgets_only_who_is_gone(4);

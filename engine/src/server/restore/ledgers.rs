@@ -1,4 +1,4 @@
-//! What a backup needs to know of the built-in ledger.
+//! Adapts the built-in ledger to the interface that backup and restore use.
 //!
 //! In a cross-group transaction, the commit decision gets a later timestamp than the reservations, and each
 //! post a later one than the decision. So the groups' logs up to any time contain no effect without its cause.
@@ -43,13 +43,13 @@ const OWN_STATE: &str = "a replay passes only the state machines that `Ledgers` 
 pub struct Ledgers(Box<dyn Fn(u64) -> Sessions<Ledger> + Send + Sync>);
 
 impl Ledgers {
-    /// Describes the ledgers that this function creates for each group.
+    /// Uses the function `make` to create the ledger of each group.
     #[must_use]
     pub fn new(make: impl Fn(u64) -> Sessions<Ledger> + Send + Sync + 'static) -> Self {
         Self(Box::new(make))
     }
 
-    /// Describes the ledgers of a cluster with these limits. They take their accounts' memory from `accounts`.
+    /// Uses ledgers with these limits, which take the memory for their accounts from `accounts`.
     #[must_use]
     pub fn within(limits: Limits, accounts: Option<ChunkSource>) -> Self {
         Self::new(move |group| {
@@ -182,8 +182,8 @@ async fn erasures_of(
     Ok(lookup.finish())
 }
 
-/// Reads all erasures again. An accepted loss may have undone an erasure that the store never got, and its log index
-/// would then make the redaction zero keys that are still in use.
+/// Rereads all erasures, because an accepted data loss may have undone an erasure that never reached the store. With
+/// that stale erasure, the redaction would zero keys that are still in use.
 async fn redaction_until(
     requests: &Requests,
     groups: BTreeSet<u64>,
@@ -196,7 +196,8 @@ async fn redaction_until(
     };
     let directory = requests.send(request, Listing::decode).await?.published;
     let mut redaction = ledger::redaction::Redaction::default();
-    // A split copies all keys of a group, so an erasure concerns all groups with the same founding group.
+    // A split copies all attachment keys of a group, so an erasure applies to all groups that descend from the same
+    // original group.
     let mut hashes = BTreeMap::<u64, Xxh3>::new();
     for group in groups {
         let (_, mut erasures) = erasures_of(requests, group, 0).await?;

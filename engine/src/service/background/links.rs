@@ -111,7 +111,7 @@ impl Links {
         Ok(now)
     }
 
-    /// Gives up dead connections, and follows nodes that have joined or moved.
+    /// Closes dead connections, and updates the addresses of nodes that have joined or moved.
     fn sweep(&mut self, runner: &mut Runner, now: Time) {
         for id in self.upstreams.take_unsent(now) {
             runner.unreachable(id, now);

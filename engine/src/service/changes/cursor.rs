@@ -5,9 +5,9 @@
 //! 120000-0-5f3c09d1a2b47e66   the change's number, the distance to its anchor, and a hash of both
 //! ```
 //!
-//! After a restore, no new change equals a lost one that had a timestamp. But the change that records a
-//! failed transfer's id has no timestamp, so an equal one could appear under the same number. The hash
-//! therefore also covers the *anchor*, which is the latest change with a timestamp. A bookmark is its own anchor.
+//! After a restore, new changes get new timestamps, so they differ from the lost changes. But the change that records a
+//! failed transfer's id has no timestamp, so an identical change could appear under the same number. The hash therefore
+//! also covers the *anchor*, which is the latest change with a timestamp. A bookmark is its own anchor.
 
 use std::fmt;
 use std::str::FromStr;
@@ -26,9 +26,10 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Checks that `found`, the ledger's change with this cursor's number, is the change that the
-    /// cursor was made for. Returns its anchor if so, and `None` if the ledger's history has diverged.
-    /// `read` returns the ledger's change with a given number.
+    /// Checks that `found`, the ledger's change with this cursor's number, is the change that the cursor was made for.
+    ///
+    /// Returns the change's anchor if it matches, and `None` if the ledger's history has diverged. `read` returns the
+    /// ledger's change with a given number.
     ///
     /// # Errors
     /// Returns the error of `read`.
@@ -47,7 +48,8 @@ impl Cursor {
         Ok(anchors.find(|anchor| is_same(anchor) || is_planted(Mutant::CursorUnchecked)))
     }
 
-    /// Returns the cursor of a change. `anchor` is the latest change up to it that has a timestamp.
+    /// Returns the cursor of `change`. `anchor` is `change` itself if that has a timestamp, and otherwise the latest
+    /// earlier change with a timestamp.
     #[must_use]
     pub fn of(change: &Change, anchor: &Change) -> Self {
         Self {
@@ -57,7 +59,8 @@ impl Cursor {
         }
     }
 
-    /// Returns the cursor of the next change, and moves the anchor to it if it has a timestamp.
+    /// Returns the cursor of `change`, the next change in the stream. If `change` has a timestamp, it becomes the new
+    /// `anchor`.
     pub fn advance(anchor: &mut Option<Change>, change: &Change) -> Self {
         let earlier = anchor.filter(|_| change.event.timestamp.get() == 0);
         Self::of(change, anchor.insert(earlier.unwrap_or(*change)))
@@ -70,9 +73,10 @@ impl Cursor {
     }
 }
 
-/// Returns the forms in which a reader may have been shown a change. A stored cursor may be that of a bookmark
-/// shown as a plain placeholder, and a reader got only the bookmark of a transfer while it had no
-/// right to that ledger.
+/// Returns the two forms in which a reader may have seen a change, either of which its cursor may hash.
+///
+/// A bookmark may have been shown as a plain placeholder. A transfer was shown as a bookmark if the reader had no right
+/// to read its ledger.
 fn forms(change: &Change) -> [Change; 2] {
     let number = change.number.get();
     match change.is_bookmark() {

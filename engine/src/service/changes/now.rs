@@ -14,13 +14,15 @@ use super::position::{AccountCursor, InGroup};
 use super::{ChangesError, Cursor, Position, Source, Stream};
 use crate::service::client::Client;
 
-/// The number of changes that are read ahead in search of a position between chains.
+/// The maximum number of changes that are read ahead to find a position that is not inside a chain of linked transfers.
 const AHEAD: usize = 2_000;
-/// The first step of the backward search for the last change. The search ends when its range is this short.
+/// The first step of the backward search for the last change, in nanoseconds. The search ends when its time range is no
+/// longer than this.
 const FIRST_STEP_NS: u64 = 1_000_000;
 
 impl Position {
-    /// Returns the position after everything that has happened so far. It lies between chains.
+    /// Returns the position after everything that has happened so far. The position is never inside a chain of linked
+    /// transfers.
     ///
     /// # Errors
     /// Fails if a group cannot be read.
@@ -29,9 +31,9 @@ impl Position {
         if first.0.len() == 1 {
             return Ok(first);
         }
-        // The groups' ends are read twice, because the first ends may lie within chains. Each second end is read after
-        // the group's open transactions have finished, so it lies after those chains. The stream itself tracks the
-        // chains that begin in between.
+        // Read each group's end twice, because the first result may lie inside a chain. The second read waits for the
+        // group's open transactions, so its result lies after those chains. The stream itself tracks the chains that
+        // begin between the two reads.
         let second = Self::ends(client)?;
         if first == second {
             return Ok(first);
@@ -85,13 +87,14 @@ fn newest_one() -> QueryFilter {
     }
 }
 
-/// Returns the cursor of one of the last changes, and a time that no transfer of the group exceeds.
+/// Returns the cursor of a change near the end of the group's stream, and an upper bound on the timestamps of the
+/// group's transfers.
 fn late_change(
     client: &mut Client,
     directory: &Directory,
     group: GroupId,
 ) -> Result<(Option<Cursor>, u64), ChangesError> {
-    // The rows that a group has inherited are not in its stream.
+    // The rows that a group has inherited in a split are not in its stream.
     let mut newest = newest_one();
     newest.timestamp_min.set(directory.born_at(group.0));
     let transfer = client
@@ -111,9 +114,10 @@ fn late_change(
     Ok((change.map(|one| Cursor::of(&one, &one)), until))
 }
 
-/// Returns the timestamp of one of the last changes in `first..=last`, or else `first`. `next` gives the
-/// timestamp of the first change from a time on. The search goes backwards in growing steps, so that it
-/// seldom needs old history.
+/// Returns the timestamp of a change near the end of `first..=last`, or `first` if there is none.
+///
+/// `next` returns the timestamp of the first change at or after a given time. The search goes backwards in growing
+/// steps, so that it seldom has to read old history from the disk or the store.
 fn late_change_within(
     mut first: u64,
     mut last: u64,
@@ -170,7 +174,7 @@ fn last_change(
 #[test]
 fn the_last_change_before_a_split_is_found_without_reading_the_history() {
     const SECOND: u64 = 1_000_000_000;
-    // The group makes a change in every second of a year, and is split a day later.
+    // The group has one change every second for a year, and is split a day after the last change.
     let (start, end) = (1_700_000_000 * SECOND, 1_731_536_000 * SECOND);
     let mut asked = Vec::new();
     let found = late_change_within(0, end + 86_400 * SECOND, |since| {

@@ -1,13 +1,14 @@
-//! Follows the parts of cross-group transactions through the stream of changes, so that a reader can stop where it has
-//! each transaction whole or not at all.
+//! Tracks cross-group transactions in the stream of changes, so that a reader never stops in the middle of one. A
+//! *part* is a transaction's rows in one group.
 //!
-//! A page does not say which of its changes and new accounts belong to a transaction. Its group is therefore asked for
-//! the transactions on the page, and all groups for the timestamps of their parts. Once the stream has returned a
-//! change of one part, each group *owes* the changes up to the end of its own part, which means that the reader must
-//! not stop before them.
+//! A *page* is a batch of changes and new accounts that was read from one group. It does not say which of them belong
+//! to a transaction. The stream therefore asks that group for the transactions on the page, and then asks all groups
+//! for the timestamps of their parts. Once the stream has returned a change of one part, each group *owes* the changes
+//! up to the end of its own part, which means that the reader must not stop before them.
 //!
 //! - A reader's position stores none of this. If a reader begins within a transaction, the earlier parts count as read.
-//! - A reader may lack the right to see a part, so a group also stops owing when its page shows no such change.
+//! - A reader may lack the right to see a part, so a group also stops owing if its page does not contain the owed
+//!   changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,10 +34,10 @@ struct Progress {
     /// The parts of transactions that the stream has not finished, keyed by their last timestamps. Each value has the
     /// part's first timestamp.
     ahead: BTreeMap<u64, (u64, Ends)>,
-    /// No change up to this time is still to come.
+    /// The stream has passed all of the group's changes up to this time.
     passed: u64,
-    /// The last timestamp of the latest part that is known to be committed, both now and when the group's page was
-    /// read.
+    /// The last timestamp of the latest part that is known to be committed. `posted_at_read` is the value that this
+    /// field had when the group's page was read.
     posted: u64,
     posted_at_read: u64,
 }
@@ -62,7 +63,8 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Notes that a group's page is about to be read, and so will have the parts that are known by now.
+    /// Records that a group's page is about to be read. The page will include all parts that are known to be committed
+    /// by now.
     pub(super) fn begin_page(&mut self, group: usize) {
         if let Some(own) = self.groups.get_mut(&group) {
             own.posted_at_read = own.posted;
@@ -87,7 +89,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Asks a group for the transactions in which the accounts of its page were linked to those of other groups.
+    /// Asks a group which cross-group transactions created the accounts on its page.
     pub(super) fn list_creators<'a>(
         &mut self,
         source: &mut impl Source,
@@ -130,7 +132,7 @@ impl Parts {
                     Err(error) if error.is_unknown_operation() => continue,
                     spans => spans?,
                 };
-                // The rows that a group has inherited are in its parent's stream.
+                // The rows that a group has inherited in a split are in its parent group's stream.
                 let own_times = directory.born_at(group) + 1..Span::OPEN.first.get();
                 for (parts, span) in parts.iter_mut().zip(spans) {
                     let is_own = own_times.contains(&span.first.get());
@@ -155,8 +157,8 @@ impl Parts {
         }
     }
 
-    /// Returns the last timestamp of each part of the transaction to which a group's change with this timestamp
-    /// belongs.
+    /// Finds the transaction that contains the group's change with this timestamp. Returns the last timestamp of each
+    /// of that transaction's parts.
     fn transaction_at(&self, group: usize, time: u64) -> Option<&Ends> {
         let (_, (first, ends)) = self.groups.get(&group)?.ahead.range(time..).next()?;
         (*first <= time).then_some(ends)
@@ -167,7 +169,8 @@ impl Parts {
         own.is_some_and(|own| last > own.passed.max(own.posted_at_read))
     }
 
-    /// Returns the groups that may have posted their part of a change's transaction after their page was read.
+    /// Returns the groups whose pages may lack their part of this change's transaction, because they were read before
+    /// that part was committed.
     pub(super) fn unread_with(&self, group: usize, time: u64) -> Vec<usize> {
         let ends = self.transaction_at(group, time);
         let unread = (ends.into_iter().flat_map(|ends| ends.iter()))
@@ -175,7 +178,8 @@ impl Parts {
         unread.map(|(other, _)| *other).collect()
     }
 
-    /// Returns whether a begun transaction needs changes that a group may have committed after its page was read.
+    /// Returns whether a partly returned transaction needs changes that this group may have committed after its page
+    /// was read.
     pub(super) fn owes_unread(&self, group: usize) -> bool {
         (self.owed.get(&group)).is_some_and(|last| self.is_unread(group, *last))
     }
@@ -184,7 +188,8 @@ impl Parts {
         self.owed.contains_key(&group)
     }
 
-    /// Notes that the stream returns a group's event with this timestamp. Returns whether it belongs to a transaction.
+    /// Notes that the stream returns a group's event with this timestamp. Returns whether the event belongs to a
+    /// transaction.
     pub(super) fn pass(&mut self, group: usize, time: u64) -> bool {
         let ends = self.transaction_at(group, time).cloned();
         for (other, last) in ends.iter().flat_map(|ends| ends.iter()) {
@@ -197,9 +202,11 @@ impl Parts {
         ends.is_some()
     }
 
-    /// Stops waiting for the groups that have no further change of a begun transaction, and returns whether all such
-    /// transactions are complete. `next` gives the timestamp of a group's next event, 0 if that is unknown, or `None`
-    /// if the group has no further event.
+    /// Stops waiting for the groups that have no more changes of any partly returned transaction. Returns whether all
+    /// such transactions are now complete.
+    ///
+    /// `next` gives the timestamp of a group's next event, 0 if that is unknown, or `None` if the group has no further
+    /// event.
     pub(super) fn settle(&mut self, next: impl Fn(usize) -> Option<u64>) -> bool {
         self.owed.retain(|group, last| {
             let own = self.groups.entry(*group).or_default();

@@ -1,12 +1,12 @@
-//! A reader's position in the changes of all groups, which it stores as one text.
+//! A reader's position in the changes of all groups. The reader stores it as one string.
 //!
 //! ```text
 //! 0_120000-0-5f3c09d1a2b47e66_1798520000000000000-1a2b3c4d.3__1798520000000000007-99e0c1d2
 //! ```
 //!
-//! Dots separate the groups from which the reader has seen events. Each has its number, the
-//! [`Cursor`] of its last change, and the timestamp and a hash of its last account. The position
-//! before everything is written `start`. An `s` precedes the number of a group that was split off another.
+//! Dots separate the groups from which the reader has seen events. Each item has the group's number, the [`Cursor`] of
+//! its last change, and the timestamp and the hash of its last account. The position before everything is written
+//! `start`. An `s` precedes the number of a group that was split off another.
 //!
 //! A position in many groups is [packed] instead, to less than half of that length.
 
@@ -24,7 +24,7 @@ use crate::service::changes::cursor::Cursor;
 
 const START: &str = "start";
 
-/// The most groups of a position that is not packed.
+/// A position that covers more groups than this is written in the packed form.
 const PLAIN_GROUPS_MAX: usize = 64;
 
 /// The position immediately after one event of a [`Stream`](super::Stream).
@@ -32,7 +32,7 @@ const PLAIN_GROUPS_MAX: usize = 64;
 pub struct Position(pub(super) BTreeMap<u64, InGroup>);
 
 impl Position {
-    /// Returns the length that the text of a position in this many groups never exceeds.
+    /// Returns the maximum length of the text of a position that covers this many groups.
     #[must_use]
     pub const fn text_bytes_max(groups: u64) -> usize {
         // A group that is not packed has four numbers of up to 20 digits, two hashes and seven other characters.
@@ -59,7 +59,8 @@ pub(super) struct InGroup {
     pub(super) is_split_off: bool,
 }
 
-/// The identity of an account, with which a reader notices that a restore has removed it.
+/// Identifies the last account that a reader has seen, so that the reader notices if a restore has removed that
+/// account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AccountCursor {
     pub(super) timestamp: u64,

@@ -2,12 +2,13 @@
 //!
 //! - Each group's changes come in the order in which it applied them, and an account comes before
 //!   every change that names it.
-//! - Among the groups, the oldest event that has been read comes first. An idle group is not waited
-//!   for, so the timestamps of different groups can go back.
-//! - The stream remembers its last position between chains, at which a reader can end a page. To get there soon, the
-//!   groups that have the rest of a begun chain go first.
+//! - The stream returns the oldest of the events that it has read from all groups. It does not wait for an idle group,
+//!   so an event can be older than the preceding event of another group.
+//! - The stream remembers its last position *between chains*, where no chain of linked events is partly returned. A
+//!   reader can end a page there. To reach such a position soon, the stream prefers the groups that have the rest of a
+//!   partly returned chain.
 //! - An event stays in the stream of the group that has made it, even if its ledger is split off.
-//! - Every read of a group starts at the last event that was returned, and fails if that is gone.
+//! - Every read of a group starts at the last event that was returned, and fails if the group no longer has that event.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -31,14 +32,14 @@ use crate::service::changes::position::{AccountCursor, InGroup, Position};
 use crate::service::changes::{ChangesError, Source, read_changes};
 use node::client::ClientError;
 
-/// The fewest changes that a read of one group requests.
+/// The minimum number of changes that one read requests from a group.
 const PAGE_MIN: usize = 16;
 /// The most events that are skipped in search of a position between chains.
 const OVERLAPPING_MAX: usize = 100_000;
-/// The rest of a begun chain may be returned before other groups' events that are up to this many nanoseconds older.
+/// The rest of a partly returned chain may overtake other groups' events that are at most this many nanoseconds older.
 /// The bound keeps those groups from starving.
 const OVERTAKING_NS_MAX: u64 = 1_000_000_000;
-/// A bound on the nanoseconds between the timestamps of two accounts of one chain in one group.
+/// An upper bound on the nanoseconds between the timestamps of two linked accounts in the same group.
 const LINKED_NS_MAX: u64 = 1_000_000;
 
 /// The creation of an account, or a change.
@@ -81,7 +82,7 @@ impl Event {
         }
     }
 
-    /// Returns whether the event is an account or a transfer that was sent with a further one linked to it.
+    /// Returns whether the event is an account or a transfer with the flag `linked`, so that its chain continues.
     #[must_use]
     pub fn is_linked(&self) -> bool {
         match &self.0 {
@@ -124,7 +125,7 @@ struct Page {
     events: VecDeque<Event>,
     /// True if the group may have had more events than the page holds.
     is_full: bool,
-    /// The position after a long run of rows that follows the events and that the reader may not see.
+    /// If the events are followed by a long run of rows that the reader may not see, the position after that run.
     bookmark: Option<Cursor>,
     /// The details of changes by their numbers, and of accounts by their ids.
     change_details: BTreeMap<u64, StoredDetails>,
@@ -132,7 +133,7 @@ struct Page {
 }
 
 impl Page {
-    /// Adds the changes up to a time and the accounts, in the order of their timestamps.
+    /// Adds the accounts, and the changes up to a given time, to the page in the order of their timestamps.
     fn merge(&mut self, changes: Vec<(Change, Cursor)>, accounts: &[Account], until: u64) {
         let mut accounts = accounts.iter().map(Event::of_account).peekable();
         for (change, cursor) in changes {
@@ -154,8 +155,11 @@ impl Page {
         next.or(self.is_full.then_some(0))
     }
 
-    /// Returns whether the group's next event may belong to the same chain as `event`, which was just taken from the page. The
-    /// rows of a chain follow each other, apart from their details, and a hidden row ends a group's part of a longer chain.
+    /// Returns whether the group's next event may belong to the same chain as `event`, which was just taken from the
+    /// page.
+    ///
+    /// The rows of a chain are consecutive, except for rows with their details. In a cross-group chain, a hidden row
+    /// follows each group's part.
     fn may_continue(&self, event: &Event) -> bool {
         if !event.is_linked() {
             return false;
@@ -171,8 +175,9 @@ impl Page {
         })
     }
 
-    /// Reads the details that the page's events do not have in their own rows: the attachments that its accounts have
-    /// now, and those of its expired holds. They come from the groups that have those ledgers now.
+    /// Reads the current attachments of the page's new accounts, and the attachments of its expired holds.
+    ///
+    /// These are not stored with the events, so they come from the groups that now hold the events' ledgers.
     fn read_attachments(
         &mut self,
         source: &mut impl Source,
@@ -227,7 +232,8 @@ struct OpenChains {
     groups: BTreeSet<u64>,
     /// The groups whose last event is an account that may be followed by a further one of its chain.
     of_accounts: BTreeSet<u64>,
-    /// The former position in each group that has had an event since.
+    /// For each group that has had an event since the stream was last between chains, the group's position at that
+    /// time.
     before: BTreeMap<u64, Option<InGroup>>,
 }
 
@@ -246,20 +252,20 @@ pub struct Stream {
     /// The version of the directory (the assignment of ledgers to groups) under which all pages were
     /// read.
     directory: Directory,
-    /// The groups that have events in their page, by the timestamp of the first.
+    /// The groups whose pages have events, ordered by the timestamp of each page's first event.
     ready: BTreeSet<(u64, usize)>,
     /// The groups that are read before the next event is chosen.
     due: Vec<usize>,
     /// The groups that had no more events when they were last read.
     idle: Vec<usize>,
-    /// The number of full pages that were used up since the idle groups were last read.
+    /// The number of full pages that the stream has consumed since it last read the idle groups.
     full_pages: usize,
     reads_details: bool,
-    /// True if the stream has only the changes of group 0 and of its descendants.
+    /// True if the stream is limited to the changes of group 0 and of the groups that descend from it by splits.
     is_of_first_family: bool,
     account: Option<u128>,
     open_chains: OpenChains,
-    /// True if the stream finds the other groups' parts of its chains.
+    /// True if the stream looks for the rest of a chain in the other groups.
     joins_parts: bool,
     parts: Parts,
 }
@@ -328,8 +334,10 @@ impl Stream {
         self
     }
 
-    /// Returns the attachment and the value date of the event that [`Self::read`] has just returned. A new account
-    /// and a replacement come with the account's present attachment, because a replaced one is gone.
+    /// Returns the attachment and the value date of the event that [`Self::read`] has just returned.
+    ///
+    /// An event that creates an account or replaces its attachment shows the account's current attachment, because
+    /// earlier attachments are not kept.
     #[must_use]
     pub fn details(&self, group: GroupId, event: &Event) -> Option<&StoredDetails> {
         let page = self.pages.get(group.0 as usize)?;
@@ -345,8 +353,10 @@ impl Stream {
         &self.position
     }
 
-    /// Returns whether the events so far have each chain whole or not at all, in all groups. Two groups can post two
-    /// chains in opposite orders, so several chains may lie between two such positions.
+    /// Returns whether the events returned so far include no partial chain, in any group.
+    ///
+    /// Two groups can post two chains in opposite orders, so several chains may lie between two positions at which this
+    /// is true.
     #[must_use]
     pub fn is_between_chains(&self) -> bool {
         self.open_chains.before.is_empty()
@@ -365,7 +375,8 @@ impl Stream {
         position
     }
 
-    /// Notes an event that was taken from its page, before the position moves past it.
+    /// Updates the set of open chains for an event that was taken from its page. Call this before the position moves
+    /// past the event.
     fn follow_chains(&mut self, group: u64, event: &Event) {
         let (open, pages) = (&mut self.open_chains, &self.pages);
         let is_in_part = self.parts.pass(group as usize, event.timestamp());
@@ -388,8 +399,8 @@ impl Stream {
         }
     }
 
-    /// Returns the next event with its group, or `None` if no group had another one when it was last
-    /// read. The next call then reads all groups again.
+    /// Returns the next event with its group, or `None` if all groups were exhausted when they were last read. After
+    /// `None`, the next call reads all groups again.
     ///
     /// # Errors
     /// Returns `UnknownPosition` if a group has been restored to a time before the position. After
@@ -438,8 +449,8 @@ impl Stream {
         let mut behind = Vec::from_iter(&end.0);
         let mut overlapping = 0;
         while overlapping < OVERLAPPING_MAX && self.read(source)?.is_some() {
-            // A group without further events may still be before `end`, if `end` only skips rows that the reader may
-            // not see.
+            // An exhausted group is done even if it has not reached `end`, because the rows up to `end` may be hidden
+            // from the reader.
             behind.retain(|&(group, end)| {
                 let seen = self.position.0.get(group).copied().unwrap_or_default();
                 !self.idle.contains(&(*group as usize))
@@ -486,10 +497,10 @@ impl Stream {
         near.find(goes_first).or(Some(oldest))
     }
 
-    /// Returns whether the directory has changed. All pages are then dropped, so that no event of a new group
-    /// comes before the earlier ones of its parent.
+    /// Rereads the directory, and returns whether it has changed. After a change, all pages are dropped, so that no
+    /// event of a new group precedes the earlier events of its parent.
     fn follow_directory(&mut self, source: &mut impl Source) -> Result<bool, ClientError> {
-        // A restore can take the directory back, even to before the first split.
+        // A restore can revert the directory, even to the version before the first split.
         let first = || Directory::new(self.directory.founding_groups());
         let directory = source.reassignments(GroupId(0))?.unwrap_or_else(first);
         if directory == self.directory {
@@ -540,7 +551,7 @@ impl Stream {
             if self.joins_parts && self.pages.len() > 1 {
                 let events = || self.pages[group].events.iter();
                 let changes = events().filter_map(Event::numbered_change);
-                // A single group creates its accounts without transactions.
+                // Until the first split, a cluster with a single group creates its accounts without transactions.
                 let alone_until = self.directory.born_at(1);
                 let later = events().filter(|event| event.timestamp() > alone_until);
                 let accounts = later.filter_map(Event::account);
@@ -598,8 +609,8 @@ struct OneAccount {
     groups: Vec<u64>,
 }
 
-/// Reads at most `rows` changes of a group and as many accounts, and merges them by time. Without
-/// `account_flags` for their filter, it reads no accounts.
+/// Reads at most `rows` changes of a group and as many accounts, and merges them by time. If `account_flags` is `None`,
+/// it reads no accounts.
 fn read_page(
     source: &mut impl Source,
     group: GroupId,
@@ -667,7 +678,7 @@ fn read_page(
     Ok(page)
 }
 
-/// Returns whether the group's first change after a cursor may be older than the last of these accounts.
+/// Returns whether the group may have a change that is after the cursor, but older than the last of these accounts.
 fn has_change_before(
     source: &mut impl Source,
     group: GroupId,
@@ -682,8 +693,10 @@ fn has_change_before(
     Ok(pair.is_some_and(|((change, _), last)| change.event.timestamp < last.timestamp))
 }
 
-/// Returns the account at the filter's lower bound if it has one, and then the stream's account if the group has created it later
-/// within the bounds.
+/// Reads the accounts for a stream that is limited to one account.
+///
+/// Returns the account at the filter's lower bound, if there is one. The stream's account follows if this group created
+/// it later, within the filter's bounds.
 fn read_one_account(
     source: &mut impl Source,
     group: GroupId,
@@ -704,7 +717,8 @@ fn read_one_account(
             .into_iter()
             .filter(|one| is_within(one.timestamp.get()))
         {
-            // A lookup does not tell whether a group that took part in a split has created the account.
+            // After a split, a lookup cannot tell whether this group created the account or inherited it, so use a
+            // query.
             (filter.timestamp_min, filter.timestamp_max) = (one.timestamp, one.timestamp);
             let created: Vec<Account> = match filter.flags.get() {
                 0 => vec![one],

@@ -1,5 +1,5 @@
-//! Sends each amendment of an account to the group that has the account's ledger, and each amendment of
-//! an owner to all groups.
+//! Sends amendments, which change the marks or running totals of an account or an owner. An account's amendment goes to
+//! the account's group, and an owner's amendment to all groups.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,15 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::service::client::{Client, ClientError};
 
 impl Client {
-    /// Sets or removes marks (labels such as `frozen`) of accounts and owners, or adds to their running
-    /// totals, in a cluster that keeps a ledger. Returns one result for each amendment, in their order,
-    /// with the number of an [`AmendmentStatus`]. An owner's amendment goes to one group after the
-    /// other, until a group refuses it. If that is not the first group, the status is `partly_made`.
+    /// Sets or removes marks (labels such as `frozen`) of accounts and owners, or adds to their running totals.
+    ///
+    /// Returns one result for each amendment, in order, with the number of an [`AmendmentStatus`]. An owner's amendment
+    /// goes to one group after the other, until a group refuses it. If earlier groups have accepted it by then, the
+    /// status is `partly_made`.
     ///
     /// # Errors
-    /// Fails if a group does not answer. Some amendments may then have been made, and sending all of
-    /// them again makes none twice.
+    /// Fails if a group does not answer. Some amendments may then have been made, but amendments are idempotent, so it
+    /// is safe to send them all again.
     pub fn amend_accounts(
         &mut self,
         amendments: &[Amendment],

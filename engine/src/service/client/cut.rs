@@ -14,9 +14,10 @@ use crate::service::client::{Client, ClientError};
 use node::config::clock::SystemClock;
 
 impl Client {
-    /// Returns for each group the rows that belong to the present instant. Together they have every chain whole or not
-    /// at all, and all that was acknowledged before this call. The list is empty if the cluster has only one
-    /// group, or is being upgraded from a version that knows no cuts.
+    /// Returns a consistent cut at the present instant, as a description of the included rows of each group.
+    ///
+    /// The cut has no partial chain, and includes every write that was acknowledged before this call. The list is empty
+    /// if the cluster has only one group, or is being upgraded from a version that does not support cuts.
     ///
     /// # Errors
     /// Fails if a group does not answer, or does not post its part of a decided chain within the timeout.

@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Runs `work`, and again whenever a group has refused one of its requests because the directory had changed.
+    /// Runs `work`, and runs it again whenever a group refuses one of its requests because the directory has changed.
     ///
     /// # Errors
     /// Fails if group 0 does not answer.

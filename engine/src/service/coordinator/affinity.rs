@@ -7,8 +7,8 @@
 //! get nothing. The client would then wait for its retry timer, half a second or more, on every
 //! request.
 //!
-//! - Evidence that a client depends on this gateway: it repeated a request, its write was first
-//!   executed through this gateway, or it did not know the leader.
+//! - Evidence that a client depends on this gateway: the client repeated a request or did not know the leader, or its
+//!   write was first executed through this gateway.
 //! - Evidence against: another gateway executed its write first, or its request numbers have gaps
 //!   here.
 //! - Serving a request at both gateways is harmless, because it is executed only once.
@@ -18,8 +18,8 @@ use rustc_hash::FxHashMap;
 
 use crate::service::gateway::limits;
 
-/// The affinity score of a client that is known to depend on this gateway. Each sign that another
-/// gateway serves the client subtracts 1, and at 0 its requests are left to the leader's gateway.
+/// The affinity score of a client that is known to depend on this gateway. Each sign that another gateway serves the
+/// client subtracts 1, and at 0 the client's requests are left to the leader's gateway.
 const SURE: u8 = 8;
 /// The initial affinity score of a client that did not know the leader.
 const PERHAPS: u8 = 2;
@@ -57,7 +57,7 @@ impl Affinities {
         way.alone > 0
     }
 
-    /// Records a request whose sender did not know the leader, and that is served here.
+    /// Records that this gateway serves a request from a client that did not know the leader.
     pub(super) fn was_lost(&mut self, client: u128, number: u32, now: Time) {
         let way = self.way(client, number, now);
         (way.number, way.since) = (number, now);

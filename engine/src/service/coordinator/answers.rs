@@ -18,18 +18,19 @@ use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::sessions::{self, Once};
 use node::telemetry::notices::Severity;
 
-/// Returns true if a sub-request of this request is not repeated after such a refusal.
+/// Returns true if a refusal with this status is final for this request, so that its sub-request is not retried.
 fn is_final(status: Status, request: Option<&ClientRequest>) -> bool {
     match status {
         Status::Malformed | Status::TooLarge | Status::UnknownOperation => true,
-        // A read must not wait for space on a disk, so it finds its snapshot without advancing this group's clock.
+        // A read must not wait for disk space. It finds its consistent cut without the write that advances this group's
+        // time.
         Status::StorageFull => request.is_some_and(|one| matches!(one.phase, Phase::Cut(_))),
         _ => false,
     }
 }
 
-/// Returns the head of an answer with the plain number of its group, and without the log index of another
-/// region, which does not apply to this cluster.
+/// Returns the head of an answer with a plain group number. If the answer is from another region, its log index is
+/// cleared, because that index means nothing in this cluster.
 fn in_local_terms(head: &ReplyHead, is_remote: bool) -> ReplyHead {
     ReplyHead {
         index: if is_remote { 0 } else { head.index },
@@ -38,8 +39,9 @@ fn in_local_terms(head: &ReplyHead, is_remote: bool) -> ReplyHead {
     }
 }
 
-/// Returns whether a group has refused a read because it has another version of the directory. A node
-/// that names no leader merely lacks the group, and the next try goes to another node.
+/// Returns whether a group has refused a read because it has another version of the directory.
+///
+/// If the answer names no leader, the node merely has no replica of the group, and the next try goes to another node.
 fn has_other_version(head: &ReplyHead) -> bool {
     head.status == Status::UnknownGroup && head.leader != 0
 }

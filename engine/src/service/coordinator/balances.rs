@@ -1,9 +1,9 @@
-//! Reads the present balances of `get_balances_at` again from one consistent snapshot (a *cut*), if they are in several
-//! groups.
+//! Makes the current balances in a reply to `get_balances_at` consistent, if they come from several groups. It reads
+//! them again from one consistent snapshot, called a *cut*.
 //!
-//! An account's balance at a cut is its balance at the cut's time, plus its change during each *late part*, which is a
-//! later transaction that another group had committed by that time. Every term is a balance at a past time, which no
-//! write changes.
+//! An account's balance at a cut is its balance at the cut's time, plus its change during each *late part*. A late part
+//! is this group's part of a transaction that another group had committed by the cut's time, but this group only
+//! afterwards. All terms of this sum are past balances, so concurrent writes cannot change them.
 
 use std::collections::BTreeMap;
 
@@ -51,8 +51,10 @@ fn times_of(cut: &GroupCut) -> Vec<u64> {
 }
 
 impl PresentBalances {
-    /// Takes a reply and the answers of all groups that made it. Returns `None` unless one of its batches has present
-    /// balances of several groups. An id that several groups have keeps its rows.
+    /// Collects the current balances from a reply and from the groups' answers that were joined into it.
+    ///
+    /// Returns `None` unless one of the reply's batches has current balances from several groups. If an account id
+    /// exists in several groups, its rows stay unchanged.
     pub(super) fn of(reply: &Bytes, answers: &[Bytes]) -> Option<Self> {
         answers.iter().filter(|one| !one.is_empty()).nth(1)?;
         let mut homes: BTreeMap<u128, Option<u64>> = BTreeMap::new();
@@ -87,7 +89,7 @@ impl PresentBalances {
         self.accounts.keys().copied().collect()
     }
 
-    /// Returns the reads of the balances at all times that the cut needs.
+    /// Returns the sub-requests that read the balances at each time that is needed to compute the cut.
     pub(super) fn requests(&self, cut: &[GroupCut]) -> Vec<PlannedRequest> {
         let mut planned = Vec::new();
         for (&group, accounts) in &self.accounts {
@@ -135,7 +137,7 @@ impl PresentBalances {
         let rows = batches.expect("it was parsed before").elements();
         let mut body = Vec::with_capacity(self.reply.len());
         for mut row in rows_in(rows).iter().copied() {
-            // An account that is younger than the cut has had no transfer.
+            // An account that was created after the cut has no transfers at the cut.
             let total = totals.get(&row.account_id.get());
             if let Some((total, changed)) = total.filter(|_| row.timestamp == 0) {
                 (sums(&mut row).into_iter().zip(total)).for_each(|(sum, total)| sum.set(*total));

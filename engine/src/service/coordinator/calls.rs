@@ -20,8 +20,8 @@ impl Coordinator {
         self
     }
 
-    /// Begins a call, and returns its id. It is repeated until it has an outcome or is ended. A
-    /// local read goes to the local node.
+    /// Begins a call, and returns its id. The call is retried until it has an outcome or is cancelled. A local read
+    /// goes to the local node.
     pub(crate) fn call(
         &mut self,
         planned: Ask,
@@ -48,7 +48,7 @@ impl Coordinator {
         self.sub_requests.remove(id);
     }
 
-    /// Returns the ids and the outcomes of the calls that have ended since the last time.
+    /// Removes and returns the ids and the outcomes of the calls that have ended.
     pub(crate) fn take_outcomes(&mut self) -> Vec<(u64, Outcome)> {
         std::mem::take(&mut self.outcomes)
     }
@@ -63,7 +63,7 @@ impl Coordinator {
     }
 }
 
-/// Handles the answer to a call. Returns its outcome, or `None` if it is sent again.
+/// Handles the answer to a call. Returns its outcome, or `None` if the call is retried.
 pub(super) fn answered(
     head: &ReplyHead,
     body: Bytes,

@@ -35,12 +35,12 @@ use node::telemetry::front_ends::{RequestKind, Stages, TimedRequest};
 
 /// The next step that the coordinator must take for a client request.
 pub(super) enum RequestStep {
-    /// It enters this phase, and sends these sub-requests.
+    /// The request enters this phase, and sends these sub-requests.
     Enter(Phase, Vec<PlannedRequest>),
     Reply(Bytes),
-    /// It ends with the eviction of its session.
+    /// The request ends with the eviction of its session.
     Evict(Reason),
-    /// It ends without a message to its client.
+    /// The request ends without a message to its client.
     Drop,
 }
 
@@ -66,8 +66,8 @@ pub(super) struct ClientRequest {
     pub(super) body: Bytes,
     /// The ids of the current phase's sub-requests.
     pub(super) sub_requests: Vec<u64>,
-    /// The checks of ids that are held back until other groups have answered, which limits the bytes in flight. Each
-    /// has its sub-request id.
+    /// The sub-requests that check ids and have not been sent yet, each with its own id. They wait until other groups
+    /// have answered, which limits the bytes in flight.
     pub(super) unsent_checks: Vec<(u64, SubRequest)>,
     pub(super) release: Release,
     /// The original operation, if the client uses an older protocol release and `request` was
@@ -138,9 +138,10 @@ impl ClientRequest {
         }
     }
 
-    /// Returns the client identity of the session that this request registers. A session that serves
-    /// many callers is registered for [`Caller::LOCAL`]. It gets the identity of the loopback address,
-    /// so that it does not count as a local user's session.
+    /// Returns the client identity of the session that this request registers.
+    ///
+    /// A session that serves many callers is registered for [`Caller::LOCAL`]. Such a session gets the identity of the
+    /// loopback address, so that it does not count as a local user's session.
     pub(super) fn new_origin(&self) -> Origin {
         match self.caller {
             Some(Caller::LOCAL) => origin_of(Ipv4Addr::LOCALHOST.into()),
@@ -167,12 +168,12 @@ impl ClientRequest {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
     }
 
-    /// Returns true if the request creates accounts whose ids must be new to all groups.
+    /// Returns true if the request creates accounts whose ids must not exist in any group.
     pub(super) fn checks_ids(&self) -> bool {
         self.request.operation == operation::CREATE_ACCOUNTS
     }
 
-    /// Drops the rows of the answers so far that cannot be part of the reply to a query.
+    /// For a query, drops those rows of the answers so far that can no longer be part of the reply.
     pub(super) fn trim(&mut self) {
         if let Phase::Read(reading) = &self.phase {
             reading.trim(&mut self.answers);
@@ -260,8 +261,8 @@ impl ClientRequest {
             return Ok(body);
         }
         if !self.phase.judges() {
-            // Ignore the indexes of the checks of the session and of the ids, so that a repeated request
-            // gets the same reply.
+            // Ignore the log indexes in the answers to session checks and id checks, so that a repeated request gets
+            // the same reply.
             if !matches!(
                 self.phase,
                 Phase::Session | Phase::Directory(_) | Phase::Fence | Phase::Ids(_)
@@ -296,8 +297,8 @@ impl ClientRequest {
         Ok((withdrawn.flatten()).unwrap_or_else(|| body.slice(..results.len())))
     }
 
-    /// Replies to a create request. If a result has one of Quorate's own statuses, the gateway evicts
-    /// the session of a TigerBeetle client, which would abort on a status that it does not know.
+    /// Replies to a create request. If a TigerBeetle client would get one of Quorate's own statuses, its session is
+    /// evicted instead, because such a client aborts on an unknown status.
     pub(super) fn created(&self, joined: Option<Bytes>, routing: &Routing) -> RequestStep {
         let knows_all_statuses = routing.own.is_none() || self.is_of_ledger_client();
         match joined {

@@ -60,10 +60,9 @@ impl ClientSessions {
         if !routing.is_at_follower() {
             return false;
         }
-        // If the client's view number, which identifies the leader, differs from this gateway's, this
-        // node may be the leader without its gateway knowing it yet. A registration is always served,
-        // because registering twice is harmless and shows nothing about the gateways that the client
-        // uses.
+        // A view number identifies the leader. If the client's view differs from this gateway's, this node may have
+        // become the leader, so serve the request. Always serve a registration: registering twice is harmless, and is
+        // no evidence of which gateways the client uses.
         if envelope.view != routing.view || request.operation == REGISTER {
             self.affinities
                 .was_lost(request.client, request.number, now);
@@ -74,7 +73,7 @@ impl ClientSessions {
             .comes_alone(request.client, request.number, now)
     }
 
-    /// Returns the session of a request, unless group 0 has to confirm it first.
+    /// Returns the request's session from the cache, or `None` if group 0 has to confirm the session first.
     pub(super) fn cached(&mut self, request: &Request, now: Time) -> Option<Known> {
         let known = self.known.get_mut(&request.client).filter(|known| {
             u64::from(known.session) == request.session

@@ -7,10 +7,9 @@
 //! to advance to the highest of these timestamps. Finally, the query is limited to the earliest closed
 //! time.
 //!
-//! A request with the role of an auditor never advances a group's time. One with the role of a client
-//! advances it at most to the time on some node's clock. If a group is still a little behind, the
-//! coordinator waits until that group's time has passed the highest timestamp (commit wait), so that
-//! the query sees every write that was acknowledged before the query began.
+//! An auditor's request never advances a group's time. A client's request advances it at most to the time on some
+//! node's clock. If a group is still a little behind, the coordinator waits until that group's time has passed the
+//! highest timestamp (commit wait), so that the query sees every write that was acknowledged before the query began.
 
 use bytes::Bytes;
 use ledger::change::ChangeEventsFilter;
@@ -160,8 +159,7 @@ pub(super) fn begin(
 }
 
 impl ClientRequest {
-    /// Handles the groups' closed times. It queries the groups that are behind again, or starts the
-    /// reads.
+    /// Handles the closed times that the groups have returned. Asks any lagging groups again, or else starts the reads.
     pub(super) fn closed(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         let Phase::Close(mut closing) = std::mem::replace(&mut self.phase, Phase::Whole) else {
             unreachable!("only this phase closes time");
@@ -173,7 +171,7 @@ impl ClientRequest {
         RequestStep::Enter(Phase::Close(closing), planned)
     }
 
-    /// Goes on with the query, whose rows end at the time `closed`.
+    /// Starts the reads of the query, limited to the rows up to the time `closed`.
     fn read_until(&self, closed: u64, routing: &Routing) -> RequestStep {
         let (operation, directory) = (self.request.operation, self.directory(routing));
         let (body, groups) = (self.body_until(closed), directory.groups());

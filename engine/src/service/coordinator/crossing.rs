@@ -96,8 +96,8 @@ impl ClientRequest {
         self.join_crossings(&crossings, routing, notes)
     }
 
-    /// Resumes the suspended transactions, and reroutes their events to the groups that the request's
-    /// new plan names.
+    /// Resumes the transactions that were suspended because a ledger has moved, and reroutes their events according to
+    /// the request's new plan.
     fn resume(&mut self, replanned: &Spread, routing: &Routing) -> Box<Crossings> {
         let mut crossings = self
             .rerouting
@@ -158,8 +158,9 @@ impl ClientRequest {
     }
 }
 
-/// Replaces Quorate's statuses for a full table, because TigerBeetle's clients abort on a status that they do
-/// not know. The replacement also means that nothing was booked and that the id is still usable.
+/// Replaces Quorate's statuses for a full table, because TigerBeetle's clients abort on a status that they do not know.
+///
+/// Like the original status, the substitute tells the client that nothing was booked and that the id is still usable.
 fn in_tigerbeetles_terms(results: &mut [CreateResult], operation: u8) {
     let status = match operation {
         CREATE_TRANSFERS => CreateTransferStatus::PendingTransferExpired.number(),
@@ -189,7 +190,7 @@ fn addresses(groups: &[u64], chains: &[ChainSpan], routing: &Routing) -> Vec<u64
     groups
 }
 
-/// Returns the coordinator of the transactions of a request's chains.
+/// Creates the two-phase commit coordinator for a request's chains.
 fn coordinator_of(
     in_flight: &ClientRequest,
     spread: &Spread,

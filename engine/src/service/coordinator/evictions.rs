@@ -22,8 +22,8 @@ use node::config::Layout;
 
 const CLIENT: u128 = 7;
 
-/// Sends a write with a part for each group in a cached session, and lets groups without that session answer it after
-/// this many tries were lost. Returns whether the write counts as not executed.
+/// Sends a write to all groups in a cached session that the groups have forgotten. They answer after the given number
+/// of tries were lost. Returns whether the write is known not to have been executed.
 fn is_untouched(groups: u32, unique_ids: UniqueIds, lost_tries: u32) -> bool {
     let mut layout = Layout::single_node(1, ([127, 0, 0, 1], 4_000).into(), 1);
     layout.groups = groups.into();
@@ -72,7 +72,7 @@ fn is_untouched(groups: u32, unique_ids: UniqueIds, lost_tries: u32) -> bool {
     coordinator.take_untouched(CLIENT)
 }
 
-/// Returns the answer of a group that knows no session.
+/// Returns the answer of a group that does not know the request's session.
 fn refusal(head: &RequestHead, body: &[u8]) -> Vec<u8> {
     let limits = Limits {
         accounts_max: 10,

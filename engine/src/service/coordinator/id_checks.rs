@@ -6,12 +6,13 @@
 //!                                   +---------------+------- no conflict ---------------+
 //! ```
 //!
-//! - A *claim* makes a part's ids visible to other writes. A part is sent only after its claim was committed and all
-//!   groups were read afterwards, or after its claim was given up. In the second case its group refuses it, and its
-//!   events run as transactions, which resolve the conflict.
-//! - No two parts mention the same id, because routing makes transactions of such events.
+//! - A *claim* makes a part's ids visible to other writes. Normally a part is sent only after its claim was committed
+//!   and all groups were then checked. After a conflict, the claim is given up before the part is sent. The group then
+//!   refuses the part, and its events run as transactions, which resolve the conflict.
+//! - No two parts mention the same id, because events in different groups that share an id run as transactions.
 //! - The parts themselves are the same with and without the check, so a retry finds the replies of the first attempt.
-//! - Changes of credit limits cannot run as transactions, and go on differently after the claim; see `credit_limits`.
+//! - Changes of credit limits cannot run as transactions, so they take other steps after the claim; see
+//!   `credit_limits`.
 
 mod credit_limits;
 
@@ -39,7 +40,8 @@ pub(super) struct IdCheck {
     /// The ascending ids of each part.
     ids: Vec<Vec<u128>>,
     has_limits: bool,
-    /// The number of times that a check of credit limits has waited for a claim to end.
+    /// The number of times that this request, which changes credit limits, has waited for another session's claim to
+    /// end.
     waits: u32,
     round: Round,
 }
@@ -48,7 +50,8 @@ pub(super) struct IdCheck {
 enum Round {
     Claim,
     Check,
-    /// These events are examined, each with the number of its group.
+    /// These events may conflict with another group, and are being examined in detail. Each comes with the number of
+    /// its own group.
     Examine(Vec<(u64, Transfer)>),
     /// Other sessions' claims on the ids of credit limits are being revoked.
     Revoke,
@@ -57,7 +60,8 @@ enum Round {
 }
 
 impl ClientRequest {
-    /// Returns the step that begins a split write: the check of its ids if they need one, or else the write.
+    /// Returns the first step of a write that has been divided among groups. That step is the check of the ids if one
+    /// is needed, and otherwise the write itself.
     pub(super) fn begin_write(
         &self,
         spread: Spread,
@@ -106,7 +110,8 @@ impl ClientRequest {
 }
 
 impl IdCheck {
-    /// Returns whether the current round's sub-requests belong to the session. The others are reads.
+    /// Returns whether the current round's sub-requests are writes within the client's session. Otherwise they are
+    /// reads.
     pub(super) const fn is_in_session(&self) -> bool {
         matches!(self.round, Round::Claim | Round::GiveUp)
     }
@@ -138,8 +143,8 @@ impl IdCheck {
             Round::Examine(suspects) => {
                 for (nth, (group, event)) in suspects.iter().enumerate() {
                     let findings = Findings::of(answers, nth);
-                    // If the pending transfer was created after the lookup, order that creation after this post, which
-                    // then rightly fails.
+                    // If the pending transfer was created after the lookup, treat this post as having come first, so
+                    // that it fails.
                     let conflict = (findings.about_id(*group))
                         .or_else(|| findings.about_references(*group, event))
                         .filter(|conflict| !matches!(conflict, Conflict::PendingIn(_)));
@@ -156,7 +161,8 @@ impl IdCheck {
         )
     }
 
-    /// Asks every group, even one with nothing to check, because its answer confirms that it has not been split.
+    /// Returns the checks for all groups. Even a group with nothing to check is asked, because its answer confirms that
+    /// the group has not been split.
     fn questions(&self, groups: u64) -> Vec<PlannedRequest> {
         let parts = || self.spread.parts.iter().zip(&self.ids);
         let mut ids = Vec::new();
@@ -183,8 +189,8 @@ impl IdCheck {
         (0..groups).map(question).collect()
     }
 
-    /// Returns, part by part, the events that use an id, an account or a hold for which a group has reported a possible
-    /// conflict.
+    /// Returns the events that may conflict, in the order of the parts. Such an event uses an id, an account or a hold
+    /// that some group has reported in its answer.
     fn suspects(&self, answers: &[Bytes]) -> Vec<(u64, Transfer)> {
         let suspicious = id_check::suspicious(answers);
         let is_suspect = |event: &&Transfer| {
@@ -214,13 +220,14 @@ fn accounts_of(event: &Transfer) -> Option<[u128; 2]> {
     moves.then(|| [event.debit_account_id.get(), event.credit_account_id.get()])
 }
 
-/// Returns the pending transfer of a post or a void that names a ledger. Any other has been looked up.
+/// Returns the id of the pending transfer, if the event is a post or a void that names its ledger. Posts and voids
+/// without a ledger were looked up earlier.
 fn named_hold(event: &Transfer) -> Option<u128> {
     let is_named = event.ledger != 0 && event.flags().has(TransferFlags::RESOLVING);
     is_named.then(|| event.pending_id.get())
 }
 
-/// Returns the sub-request that claims these ids in a group, or gives up the claim if there are none.
+/// Returns the sub-request that claims these ids in a group, or that gives up the claim if `ids` is empty.
 pub(super) fn claim(group: u64, ids: &[u128], origin: Origin) -> PlannedRequest {
     let mut body = Vec::from_iter(ids.iter().flat_map(|id| id.to_le_bytes()));
     batches::close(&mut body, 0, &[ids.len() as u16], size_of::<u128>());

@@ -1,9 +1,9 @@
-//! Makes a read of several groups show one instant, so that it has each chain whole or not at all.
+//! Makes a read of several groups show a single instant, so that the reply never contains part of a chain.
 //!
-//! A group makes a read wait for the prepared transactions that affect it, which suffices if one group has all that is
-//! asked for. Otherwise the groups' answers are of different instants, and the reply takes further rounds. A *cut* is a
-//! consistent snapshot of all groups, and a *late part* is a transaction after the cut's time that another group had
-//! committed by then.
+//! A group makes a read wait for the prepared transactions that affect it, which suffices if the read concerns only
+//! that group. Otherwise the groups answer at different instants, and the reply takes further rounds. A *cut* is a
+//! consistent snapshot of all groups. A *late part* is a group's part of a transaction that has timestamps after the
+//! cut's time, but belongs to the cut because another group had committed the transaction by then.
 //!
 //! | the reply has | then |
 //! |---|---|
@@ -47,13 +47,14 @@ pub(super) enum Cutting {
     Balances(PresentBalances, Vec<GroupCut>),
 }
 
-/// The read for which a consistent snapshot is being found.
+/// The kind of read for which the coordinator is looking for a consistent snapshot.
 #[derive(Debug)]
 pub(super) enum Purpose {
     /// The accounts in this reply are read again.
     Accounts(Bytes),
     Balances(PresentBalances),
-    /// A query begins. If the time is not 0, no group can add an earlier row any more, and the query ends there.
+    /// A query that has not begun. A time other than 0 is the end of the query's range, and no group can add an earlier
+    /// row any more.
     Query(u64),
 }
 
@@ -62,7 +63,7 @@ pub(super) enum Purpose {
 pub(super) struct QueryInstant<'a> {
     /// The time before which no group can add a row any more, or 0.
     pub(super) closed: u64,
-    /// Each group's share of the cut. It is empty unless a filter needs one.
+    /// The rows of each group that belong to the cut. The list is empty unless a filter needs a cut.
     pub(super) cut: &'a [GroupCut],
 }
 
@@ -100,9 +101,10 @@ fn range_of(operation: u8, filter: &mut [u8]) -> Option<[&mut U64; 2]> {
     }
 }
 
-/// Returns whether a filter needs a consistent snapshot, because it asks for the transfers of all ledgers up to the
-/// present and could match two of one chain. If the groups have closed a time for this query, that time counts as the
-/// present.
+/// Returns whether a filter needs a consistent snapshot.
+///
+/// That is so if the filter asks for the transfers of all ledgers up to the present, and could match two transfers of
+/// one chain. If the groups have closed a time for this query, that time counts as the present.
 fn needs_cut(operation: u8, filter: &[u8], closed: u64) -> bool {
     let mut copy = filter.to_vec();
     let Some([first, last]) = range_of(operation, &mut copy) else {
@@ -116,8 +118,9 @@ fn needs_cut(operation: u8, filter: &[u8], closed: u64) -> bool {
     reaches_present && first.get() <= TIMESTAMP_MAX && selection.ledger == 0 && selection.limit > 1
 }
 
-/// Returns the first round of the search for a cut, if a query with these filters needs one before it begins.
-/// `closed` is the time at which the filters end because the groups have closed it, or 0.
+/// Returns the first round of the search for a cut, or `None` if this query needs no cut.
+///
+/// `closed` is the time that the groups have closed (made final) for this query, at which its filters end, or 0.
 pub(super) fn begin(
     operation: u8,
     shape: Shape,
@@ -202,7 +205,8 @@ fn accounts_at(reply: Bytes, cut: &[GroupCut], directory: &Directory) -> Request
     RequestStep::Enter(Phase::Cut(Cutting::Accounts(reply, groups)), planned)
 }
 
-/// Replaces the accounts in a reply by those that their groups have answered. Returns `None` if one is missing.
+/// Replaces each account in a reply by the version in its group's answer. Returns `None` if an account is missing from
+/// the answers.
 fn replaced(
     reply: &[u8],
     groups: &[u64],
@@ -265,7 +269,7 @@ impl ClientRequest {
         self.confirm(reply, routing)
     }
 
-    /// Replies, unless this is a lookup that has found only some ids of a batch and must be repeated.
+    /// Replies to the client. A lookup that has found only some ids of a batch may be repeated instead.
     fn confirm(&mut self, reply: Bytes, routing: &Routing) -> RequestStep {
         let is_lookup = [LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS].contains(&self.request.operation);
         let is_partial = |asked: Batches<'_>| {
@@ -283,7 +287,7 @@ impl ClientRequest {
         step
     }
 
-    /// Returns the step after a round that concerns a cut.
+    /// Returns the next step after a round that searched for a cut or read from it.
     pub(super) fn was_cut(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         let Phase::Cut(cutting) = std::mem::replace(&mut self.phase, Phase::Session) else {
             unreachable!("only this phase cuts");

@@ -1,7 +1,7 @@
 //! Batches simultaneous sub-requests for one group, if their requests have no session.
 //!
-//! Each sub-request keeps its own retries and timeouts. They share only a message, and with that an
-//! entry of the log, in which every element gets its own answer.
+//! Each sub-request keeps its own retries and timeouts. The sub-requests share only a message and a log entry, and each
+//! gets its own answer.
 
 use std::collections::BTreeMap;
 
@@ -97,8 +97,10 @@ fn answer_bytes(sub_request: &SubRequest) -> usize {
 }
 
 impl SubRequests {
-    /// Repeats a sub-request later in a message of its own. The reply to a joined message waits for the most sites
-    /// that any of its members needs.
+    /// Repeats a sub-request later in a message of its own.
+    ///
+    /// A joined message could delay it, because that reply waits for as many sites as the most demanding sub-request
+    /// needs.
     pub(super) fn retry_alone(&mut self, id: u64, now: Time) {
         if let Some(sub_request) = self.all.get_mut(&id) {
             sub_request.may_join = false;

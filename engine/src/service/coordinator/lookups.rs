@@ -2,12 +2,12 @@
 //!
 //! - A post or a void may omit its ledger, so its pending transfer is looked up. The event's own id is
 //!   looked up too, because an event whose id is already used must go to the group that has used it.
-//! - The old history is searched only in a second round, for the pending transfers that no group has
-//!   elsewhere. The post of an open pending transfer thus never waits for the object store.
-//! - A retry must find the replies to the parts of the first attempt, but its lookups can have other results. The
-//!   parts therefore depend only on results that never change. If a result may change, the coordinator first sets a
-//!   *fence*: every group promises to refuse its part, so the whole request runs as transactions in all attempts. Their
-//!   records belong to single chains, and do not depend on the rest of the request.
+//! - Old history (rows that have left memory) is searched only in a second round, and only for the pending transfers
+//!   that the first round did not find. Posting an open pending transfer thus never waits for the object store.
+//! - A retry must find the replies to the parts of the first attempt, but its lookups can have other results. The parts
+//!   therefore depend only on results that never change. If a result may change, the coordinator first sets a *fence*:
+//!   every group promises to refuse its part, so the whole request runs as transactions in all attempts. The record of
+//!   each transaction belongs to a single chain, and does not depend on the rest of the request.
 //! - A chain may have an event in a ledger that is not in the node's map of regions. If this cluster
 //!   has the event's account in that ledger, the ledger is local. Otherwise it may belong to a region
 //!   that only other nodes know so far, and one of those nodes may be executing the chain. So the chain
@@ -34,8 +34,8 @@ use crate::service::gateway::route::{self, Chains, Ledgers, Spread};
 /// The lookups of one request.
 #[derive(Debug)]
 pub(super) struct Lookups {
-    /// The number of leading answers that contain transfers, one for each group, and the number of
-    /// those after them that contain used ids. The remaining answers contain accounts.
+    /// The answers come in three runs: transfers (one answer for each group), used ids, and accounts. These two fields
+    /// are the lengths of the first two runs.
     transfer_answers: usize,
     id_answers: usize,
     /// The events whose ledgers are not in the map of regions, each with its index in the request.
@@ -57,9 +57,10 @@ enum Round {
 pub(super) enum Next {
     Round(Lookups, Vec<PlannedRequest>),
     Spread(Spread),
-    /// All groups must first promise to refuse their parts of the request, and the lookups are then repeated. Another
-    /// coordinator may have found more, and may have had its parts executed before that promise. The new lookups then
-    /// find the same.
+    /// All groups must first promise to refuse their parts of the request, and the lookups are then repeated.
+    ///
+    /// Another coordinator may have found more transfers, and may have had its parts executed before that promise. The
+    /// repeated lookups then find those transfers too.
     Fence,
 }
 
@@ -78,9 +79,9 @@ pub(super) enum Fence {
 struct Destination {
     /// The event's index in the request.
     at: usize,
-    /// The group to which every retry would send the event too, if that is certain.
+    /// The group that every retry is certain to choose for this event, or `None` if retries might differ.
     lasting: Option<u64>,
-    /// The group that can judge the event, or has judged it in an earlier attempt.
+    /// The group that can decide the event's result, or has decided it in an earlier attempt.
     best: u64,
 }
 
@@ -150,7 +151,8 @@ impl Lookups {
         (!planned.is_empty()).then_some((lookups, planned))
     }
 
-    /// Splits the request by what was found, or plans the second round; `None` if an answer is malformed.
+    /// Splits the request according to the lookups' results, or plans the second round. Returns `None` if an answer is
+    /// malformed.
     pub(super) fn next(
         &self,
         body: &Bytes,
@@ -248,8 +250,8 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
     events.filter(|(_, event)| route::names_no_ledger(event))
 }
 
-/// Returns the destination of each post or void that names no ledger. `used` has the groups that have used the
-/// events' own ids, and `pendings` the transfers that they name.
+/// Returns the destination of each post or void that names no ledger. `used` has the groups that have used the events'
+/// own ids. `pendings` has the pending transfers that the events refer to.
 ///
 /// A retry sees the rows that the first attempt has stored, but must choose the same groups in order to find that
 /// attempt's transactions. So a stored row counts only if this request cannot have made it, or if the first attempt
@@ -260,7 +262,8 @@ fn destinations(
     used: &FxHashMap<u128, u64>,
     pendings: &FxHashMap<u128, Transfer>,
 ) -> Vec<Destination> {
-    // The groups of the request's events with each id. An event that names no ledger has `None`.
+    // Maps each id to the groups of the request's events with that id. The group is `None` if the event names no
+    // ledger.
     let mut named: FxHashMap<u128, Vec<Option<u64>>> = FxHashMap::default();
     for event in all(batches).iter().filter(|event| !is_piece(event)) {
         let group = (event.ledger != 0).then(|| ledgers.group_of(event.ledger.get()));

@@ -1,4 +1,4 @@
-//! Takes a client request from one phase to the next, and carries out its steps.
+//! Advances a client request from one phase to the next, and carries out the steps that the request decides on.
 
 use std::collections::VecDeque;
 
@@ -258,7 +258,8 @@ impl Coordinator {
             }
             Phase::Cut(_) => request.was_cut(&answers, routing),
         };
-        // Notifications for other regions precede the next round of a transaction, but follow the reply.
+        // Send the notifications for other regions before a transaction's next round, but after the reply to the
+        // client.
         if matches!(step, RequestStep::Enter(..)) {
             self.sub_requests
                 .notify(std::mem::take(&mut news), may_join, now, out);
@@ -267,7 +268,7 @@ impl Coordinator {
         self.sub_requests.notify(news, may_join, now, out);
     }
 
-    /// Ends a client request, answered or not, with its sub-requests.
+    /// Ends a client request and its sub-requests, whether or not the request was answered.
     pub(super) fn close(&mut self, id: u64) -> Option<ClientRequest> {
         let ended = self.requests.remove(id, &self.counters)?;
         self.read_leases.note_end(id, &ended);
@@ -282,7 +283,8 @@ impl Coordinator {
 }
 
 impl ClientRequest {
-    /// Takes the current phase out of the count of writes if every group has refused its part for good.
+    /// If every group has permanently refused its part, stops counting the current phase as one that may have executed
+    /// events.
     fn discount_refused_write(&mut self, answers: &[Bytes]) {
         let moved = answers.iter().filter(|one| sessions::has_moved(one));
         let refused = self.refused.map_or(0, |(_, parts)| parts) + moved.count();

@@ -36,7 +36,8 @@ pub(super) enum Phase {
     Directory(u64),
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
-    /// All groups promise to refuse their parts of the write, because a retry might make other parts.
+    /// All groups are asked to promise that they will refuse their parts of the write, because a retry might divide the
+    /// write differently.
     Fence,
     /// The ids of the request's events are being checked against all groups.
     Ids(Box<IdCheck>),
@@ -93,7 +94,8 @@ impl Phase {
         matches!(self, Self::Whole | Self::Spread(_))
     }
 
-    /// Returns true if this phase's reads depend on the directory, and name the version that they expect.
+    /// Returns true if this phase's reads depend on the directory, so that they must carry the directory version that
+    /// they expect.
     pub(super) fn names_version(&self) -> bool {
         matches!(
             self,
@@ -124,9 +126,9 @@ pub(super) struct ReadPlan {
     shape: Shape,
     /// For each batch of the request, its filter and the number of answers that belong to it.
     filters: Vec<(Filter, usize)>,
-    /// The reply that an earlier round of this lookup has made, and that this round may confirm.
+    /// The reply from the previous round of this lookup. It is final if this round finds nothing more.
     pub(super) earlier: Option<Bytes>,
-    /// If the query also reads the later transactions that belong to its snapshot, the time at which it ends. Otherwise 0.
+    /// The time of the query's consistent cut, if the query also reads later rows that belong to that cut. Otherwise 0.
     cut_at: u64,
 }
 
@@ -278,7 +280,7 @@ pub(super) fn parts(
     }
 }
 
-/// Returns a valid request or reply without the trailer of its batches, if the operation has batches.
+/// Returns the elements of a valid request or reply, without the trailer that lists its batches.
 pub(super) fn elements_of(shape: Shape, body: &[u8], element_bytes: usize) -> &[u8] {
     match shape.batched {
         true => (Batches::parse(body, element_bytes).expect("it is valid")).elements(),
@@ -379,7 +381,8 @@ impl ReadPlan {
         }
     }
 
-    /// Returns whether a reply that [`Self::join`] has made has a row after the closed time.
+    /// Returns whether a reply from [`Self::join`] has a row that is later than the time that the groups closed for the
+    /// query.
     pub(super) fn has_late_part(&self, reply: &[u8]) -> bool {
         let row = Operation::find(self.operation).filter(|_| self.cut_at > 0);
         let Some(Body::Filter { time_at, .. }) = row.map(|row| row.body) else {

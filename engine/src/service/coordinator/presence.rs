@@ -6,10 +6,10 @@
 //! have been registered since its last write. A keep-alive is a request with the number 0, which
 //! refreshes the session and executes nothing.
 //!
-//! - Keep-alives are sent before the registration that makes them necessary. The gateway's other
-//!   threads are woken to send theirs, long before their sessions are the oldest.
-//! - The leader's gateway writes them. Another gateway writes them only for clients that use no
-//!   other gateway.
+//! - Keep-alives are sent before the registration that makes them necessary. The gateway's other threads are woken to
+//!   send their keep-alives too, long before their sessions could be evicted.
+//! - The leader's gateway writes the keep-alives. Any other gateway writes them only for clients that use no other
+//!   gateway.
 //! - The cost is bounded: one small entry per client and group for every [`GIVEN_MAX`]
 //!   registrations.
 
@@ -119,8 +119,8 @@ impl Presence {
         self.of.remove(&client);
     }
 
-    /// Learns the number of registrations that the gateway has sent or is about to send. Returns true
-    /// if it has risen.
+    /// Records the number of registrations that the gateway has sent or is about to send. Returns true if that number
+    /// has risen.
     pub(super) fn follow(&mut self, registrations: u64) -> bool {
         let new = registrations - std::mem::replace(&mut self.registrations, registrations);
         self.newest = self.newest.saturating_add(new as u32);

@@ -1,15 +1,15 @@
-//! Leaves a read to another gateway that already executes it.
+//! Read leases, which keep two gateways from executing the same read.
 //!
-//! A TigerBeetle client sends each request to two gateways, and a slow one to the others too. It
-//! accepts the reply from any of them. So a gateway begins a read only when it has the *read lease*
-//! for the request ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
+//! A TigerBeetle client sends each request to two gateways, and repeats a slow request at the other gateways too. It
+//! accepts the reply from any gateway. So a gateway begins a read only when it has the *read lease* for the request
+//! ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
 //!
 //! - A read lease is renewed while its read makes progress, so a gateway that is cut off loses it.
 //! - A read lease is kept briefly after the reply, because copies of the request may still be on their
 //!   way to other gateways.
 //! - A read lease is released when its read is refused. It is also released when the client's
 //!   connection closes, because the reply may have been lost.
-//! - A gateway whose certificate is not a node's gets no read leases, and reads without them.
+//! - A gateway without a node certificate gets no read leases, and reads without them.
 
 use std::collections::hash_map::Entry;
 
@@ -41,9 +41,9 @@ struct ReadLease {
     request: u64,
     /// The client identity under which the read lease was requested.
     origin: Origin,
-    /// The connection that the reply was for, once the request has ended.
+    /// The connection on which the reply was sent, once the request has ended.
     ended_on: Option<ClientConnectionId>,
-    /// The head of a request about the read lease, without its id.
+    /// The template for the head of each request about this lease. Its id is not set.
     head: RequestHead,
     renew_at: Time,
 }

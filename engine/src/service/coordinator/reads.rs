@@ -1,12 +1,12 @@
-//! Limits the reads in flight, and follows each until it is answered or no longer wanted.
+//! Limits the reads in flight, and tracks each read until it is answered or cancelled.
 //!
 //! - A request reserves memory for its answers before any group is queried, and has only a *window*
 //!   of its sub-requests in flight. Reads therefore never fill the connection to a core, which they
 //!   share with writes.
 //! - A read never waits if its connection has no other read, but its window may be only one
 //!   sub-request.
-//! - A slow sub-request is probed, and is not sent again while its core says that it is in
-//!   progress, whichever node leads by then.
+//! - The coordinator *probes* a slow sub-request, which means that it asks the core whether the read is still running.
+//!   While it is running, the sub-request is not resent, even if the leader changes.
 //! - A sub-request that is given up or sent elsewhere is cancelled.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,9 +27,9 @@ use crate::service::gateway::origins::Origin;
 /// The bits that turn the id of a sub-request into the id of its probe or of its cancellation.
 const PROBE_BIT: u64 = 1 << 61;
 const CANCEL_BIT: u64 = 1 << 60;
-/// The bytes of new answers after which a request drops the rows that its reply will not have.
+/// After this many bytes of new answers, a request drops the rows that cannot be part of its reply.
 const TRIM_BYTES: usize = 2 << 20;
-/// The most that a request keeps of its answers: the rows of its reply, and the new answers.
+/// The maximum bytes of answers that a request keeps: the rows of its reply, and the answers since the last trim.
 const KEPT_BYTES: usize = TRIM_BYTES + (1 << 20);
 
 /// One client request whose groups are being read.
@@ -40,7 +40,7 @@ struct Read {
     unsent: VecDeque<(u64, SubRequest)>,
     /// The bytes of the request's body and of its sub-requests.
     request_bytes: usize,
-    /// The largest answer that any sub-request can have, and the sum of all, in bytes.
+    /// The maximum bytes of one sub-request's answer, and of all answers together.
     answer_bytes: (usize, usize),
     /// The number of sub-requests that may be in flight, or 0 if the request has not begun.
     window: usize,
@@ -75,10 +75,10 @@ pub(super) struct Reads {
     /// The total number of sub-requests that reads may have in flight, and their reserved bytes.
     windows: usize,
     bytes: usize,
-    /// The sum of the `request_bytes` of all reads, and of each client identity's.
+    /// The sum of `request_bytes` over all reads. The next field has that sum for each client identity.
     request_bytes: usize,
     request_bytes_of: FxHashMap<Origin, usize>,
-    /// True if a read has ended since the waiting ones were last looked at.
+    /// True if a read has ended since the queue of waiting reads was last checked.
     pub(super) has_ended: bool,
     probed: BTreeMap<u64, Probed>,
 }
@@ -178,8 +178,8 @@ impl Reads {
         }
     }
 
-    /// Moves the window of a read on after an answer of this size that was not its last one. Does
-    /// nothing for other requests.
+    /// Advances a read's window after an answer of this size, when further answers are outstanding. Does nothing if the
+    /// request is not a read.
     pub(super) fn part_done(
         &mut self,
         id: u64,
@@ -227,7 +227,7 @@ impl Reads {
         self.has_ended = !self.waiting.is_empty();
     }
 
-    /// Begins the waiting reads that fit, if another has ended.
+    /// If a read has ended since the last call, begins the waiting reads for which there is now room.
     pub(super) fn resume(
         &mut self,
         sub_requests: &mut SubRequests,
@@ -251,7 +251,7 @@ impl Reads {
         }
     }
 
-    /// Probes the reads that have been silent for a while.
+    /// Asks the cores whether reads that have not been answered for a while are still in progress.
     pub(super) fn probe(&mut self, sub_requests: &mut SubRequests, now: Time) {
         self.probed
             .retain(|id, _| sub_requests.all.contains_key(id));

@@ -26,12 +26,12 @@ pub(crate) struct Requests {
     per_connection: FxHashMap<ClientConnectionId, Usage>,
     /// The total size of the requests' bodies.
     pub(super) bytes: usize,
-    /// This coordinator's parts of the gauges of open requests and of their bytes.
+    /// This coordinator's contributions to two shared gauges: the number of open requests, and their bytes.
     gauged: (u64, u64),
-    /// The caller of the next request, and whether any request has had one.
+    /// The caller of the next request. The next field says whether any request has had a caller.
     pub(super) next_caller: Option<Caller>,
     pub(super) has_callers: bool,
-    /// The time at which the next request has arrived in a gateway's socket.
+    /// The time at which the next request to be handled arrived in the gateway's socket.
     pub(crate) next_arrival: Option<Time>,
 }
 
@@ -62,7 +62,7 @@ impl Requests {
         (self.all.get(&id)).map_or(Some(Caller::RESOLVER), |request| request.caller)
     }
 
-    /// Returns for how long the calls in a sub-request have waited since they arrived in a gateway's socket.
+    /// Returns how long the client calls behind a sub-request have waited since they arrived in the gateway's socket.
     pub(crate) fn waits_of(&self, head: &RequestHead, body: &[u8]) -> Waits {
         let Some(one) = self.of_client(head.client).and_then(|id| self.all.get(&id)) else {
             return Waits::default();

@@ -30,7 +30,7 @@ const VERSIONED: u128 = (u64::from_le_bytes(*b"QRTDIREC") as u128) << 64;
 const PAUSE_NS: u64 = 5_000_000;
 const PAUSE_NS_MAX: u64 = 100_000_000;
 
-/// Returns the `context` or the `parent` that names a version. Its lowest 32 bits are free.
+/// Encodes a directory version as a reply's `context` or a request's `parent`. The lowest 32 bits stay free.
 pub(crate) const fn naming(version: u32) -> u128 {
     match version {
         0 => 0,
@@ -38,7 +38,7 @@ pub(crate) const fn naming(version: u32) -> u128 {
     }
 }
 
-/// Returns the version that a `context` or a `parent` names, and its value without that version.
+/// Splits a `context` or a `parent` into the directory version and the rest of its value.
 pub(crate) const fn take_version(field: u128) -> (u32, u128) {
     match field >> 64 == VERSIONED >> 64 {
         true => ((field >> 32) as u32, field as u32 as u128),
@@ -49,7 +49,7 @@ pub(crate) const fn take_version(field: u128) -> (u32, u128) {
 /// The state of one client request that concerns the directory.
 #[derive(Debug, Default)]
 pub(super) struct Rerouting {
-    /// The version by which a write is split.
+    /// The directory version by which a write is divided among the groups.
     pub(super) version: u32,
     /// The newest version of the directory when the request was last planned. The request's reads are
     /// split by this version.
@@ -58,7 +58,7 @@ pub(super) struct Rerouting {
     pub(super) moved: Vec<u64>,
     /// True if a group has refused its sub-request of the current phase.
     pub(super) is_refused: bool,
-    /// The transactions that wait until the groups of their events were determined again.
+    /// The transactions that are suspended until their events have been mapped to groups again.
     pub(super) suspended: Option<Box<Crossings>>,
     /// True if no reassignment was in progress at the last read of the directory.
     pub(super) is_settled: bool,
@@ -82,8 +82,8 @@ impl ClientRequest {
     /// Returns the step after a phase in which a group has refused its sub-request.
     pub(super) fn after_refusal(&mut self, routing: &Routing) -> RequestStep {
         match std::mem::replace(&mut self.phase, Phase::Session) {
-            // A coordinator that knows of only one group has not looked up the pending transfers of
-            // posts, so it must read the directory first.
+            // A coordinator that knows of only one group has skipped the lookups of pending transfers, so it must read
+            // the directory first.
             Phase::Whole | Phase::Spread(_) if routing.directory.groups() == 1 => {}
             // Changes of credit limits and of attachments cannot run as transactions, so their client needs the
             // new version of the directory. Other writes are split again at once.

@@ -44,8 +44,7 @@ pub(crate) struct Roster {
     known: Vec<Known>,
     /// The indexes of the current members, ordered by rank. The list is never empty.
     present: Vec<usize>,
-    /// The number of members, at the front of `present`, that remain after the membership change in
-    /// progress.
+    /// The number of members that will remain after the membership change in progress. They come first in `present`.
     wanted: usize,
     change_number: u64,
     /// True if each group lives on only some of the nodes.
@@ -109,9 +108,8 @@ impl Roster {
         self.ranks().iter().position(|ranked| *ranked == index)
     }
 
-    /// Returns a TigerBeetle view number for this term that, modulo the number of ranks, is the
-    /// leader's rank. The result is never below the previous `view`, even if the cluster has
-    /// shrunk.
+    /// Returns a TigerBeetle view number for this term. The view modulo the number of ranks is the leader's rank. The
+    /// result is never below the previous `view`, even if the cluster has shrunk.
     pub(super) fn view(&self, term: u64, leader: usize, view: u32) -> u32 {
         let (ranks, rank) = (
             self.ranks().len() as u64,
@@ -174,7 +172,7 @@ impl Roster {
         }
     }
 
-    /// Notes a member that a core has listed, and returns its index if it can be reached.
+    /// Records a member from a core's list, and returns the member's index if it can be reached.
     fn learn(&mut self, id: u32, reported: Option<SocketAddr>) -> Option<usize> {
         let known = self.known.iter().find(|known| known.id == id);
         match (known.map(|known| known.index), reported) {

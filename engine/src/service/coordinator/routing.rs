@@ -30,14 +30,15 @@ pub(super) const NO_ROUTE: usize = usize::MAX;
 /// name the leader.
 const TRIES_AT_OWN_NODE: u32 = 8;
 
-/// One coordinator's picture of the cluster and of other regions.
+/// What one coordinator knows about the cluster and about other regions.
 #[derive(Debug)]
 pub(crate) struct Routing {
     pub(super) layout: Layout,
     /// The newest version of the directory (the assignment of ledgers to groups) that a request has
     /// needed.
     pub(crate) directory: Arc<Directory>,
-    /// The transfers whose ids are checked against all groups, as group 0 has last reported with a session.
+    /// The setting that says which transfer ids are checked against all groups. Group 0 reports it with each session
+    /// check.
     pub(crate) unique_ids: UniqueIds,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
@@ -87,8 +88,8 @@ impl Routing {
         self.directory.groups() > 1 || self.remote.is_some()
     }
 
-    /// Reads from a session's description which ids are checked in all groups. The setting follows four numbers, and is
-    /// absent if it has its default.
+    /// Reads the setting for unique ids from group 0's answer to a session check. The setting follows four numbers, and
+    /// is absent if it has its default.
     pub(super) fn note_unique_ids(&mut self, session: &[u8]) {
         if let Some(setting) = session.get(4 * size_of::<u32>()..) {
             self.unique_ids = UniqueIds::decode(setting).unwrap_or_default();
@@ -123,8 +124,8 @@ impl Routing {
         }
     }
 
-    /// Returns the node for a call within the cluster. Unless the leader is known, that is the
-    /// local node, because any other may be at an unreachable site.
+    /// Returns the node for a background service's call within the cluster. If the leader is unknown, this is the local
+    /// node, because any other node may be at an unreachable site.
     fn node_for_call(&self, call: &SubRequest) -> Option<usize> {
         let is_local_call = call.in_flight == CALL && address::cluster(call.group) == 0;
         let own = self.own.filter(|_| is_local_call)?;

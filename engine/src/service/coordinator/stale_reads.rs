@@ -19,13 +19,14 @@ use crate::service::gateway::once;
 pub(super) struct StaleReads {
     /// The bound, or `None` if no read may be stale.
     pub(super) bound_ms: Option<u32>,
-    /// The clients that have written, each with the time until which its reads must not be stale. That
-    /// time is `None` from a write's arrival until the next sweep after its end.
+    /// The clients that have written, each with the time until which its reads must not be stale. The time is `None`
+    /// during a write, and is set by the first `sweep` after the write.
     writers: FxHashMap<u128, Option<Time>>,
 }
 
 impl StaleReads {
-    /// Returns whether a client's new request is a read that may be stale, and notes it if it is a write.
+    /// Returns whether a client's new request is a read that may be stale. If the request is a write, records the
+    /// client as a recent writer.
     pub(super) fn may_be_stale(&mut self, client: u128, operation: u8) -> bool {
         if self.bound_ms.is_some() && once::once(operation).is_some() {
             self.writers.insert(client, None);
@@ -33,8 +34,7 @@ impl StaleReads {
         self.bound_ms.is_some() && !self.writers.contains_key(&client)
     }
 
-    /// Forgets the clients whose last write is older than the staleness bound, since every read
-    /// sees it.
+    /// Forgets the clients whose last write is older than the staleness bound, since even a stale read sees that write.
     pub(super) fn sweep(&mut self, requests: &Requests, now: Time) {
         let end = now.plus(u64::from(self.bound_ms.unwrap_or(0)) * 1_000_000);
         let is_write = |id: u64| once::once(requests.all[&id].request.operation).is_some();

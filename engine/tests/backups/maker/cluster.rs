@@ -40,7 +40,7 @@ use crate::backups::simulated_time::EPOCH;
 pub(super) const SECOND: u64 = 1_000_000_000;
 const STEP: u64 = SECOND / 50;
 
-/// A store whose requests take a number of steps.
+/// An object store with latency: each request takes several simulated steps.
 #[derive(Default)]
 pub(super) struct Distant {
     pub(super) memory: Option<Memory>,
@@ -88,9 +88,9 @@ pub(super) struct Group {
     pub(super) skew: i64,
     pub(super) is_silent: bool,
     pub(super) uploads: bool,
-    /// True while the leader stores no snapshot.
+    /// While this is true, the leader uploads no snapshot.
     pub(super) holds_snapshots: bool,
-    /// The index after which the leader uploads entries.
+    /// The index of the last entry that counts as stored. The leader uploads the entries after it.
     pub(super) stored: u64,
 }
 
@@ -103,13 +103,13 @@ impl Group {
         execute(&mut self.ledger, command(index, time, operation, payload))
     }
 
-    /// Loads a snapshot of its ledger, as after a restart.
+    /// Replaces the group's ledger by one that is loaded from a snapshot, as a restart does.
     pub(super) fn restart(&mut self) {
         let snapshot = take_snapshot(&mut self.ledger, 1 << 20);
         restore_pieces(&mut self.ledger, &[], [&snapshot[..]]).unwrap();
     }
 
-    /// Returns the sealed segment with the entries that are not stored, up to the newest barrier.
+    /// Returns a sealed segment with the entries that have not been uploaded yet, up to the newest barrier.
     pub(super) fn seal(&self, group: u64) -> Option<(Segment, Vec<u8>)> {
         let (first, last) = (
             self.stored + 1,
@@ -158,7 +158,7 @@ async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
         let barrier = group.borrow().ledger.hooks().schedule.backup_mark();
         let barrier = barrier.filter(|_| !group.borrow().holds_snapshots);
         if barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(state.index)) {
-            // The snapshot is taken after an entry that changes nothing, like an upload receipt.
+            // Apply an entry that changes nothing, as an upload receipt would, before the snapshot is taken.
             group.borrow_mut().apply(0, op::PULSE, &[]);
             let mut next = State::default();
             (next.cluster, next.group, next.index) = (7, number, group.borrow().log.len() as u64);
@@ -170,7 +170,7 @@ async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
     }
 }
 
-/// Stores a snapshot whose file and whose only chapter have one block each.
+/// Stores a snapshot with one chapter. The snapshot's file and the chapter have one block each.
 async fn put_with_files(store: &Store, state: &mut State) -> Result<(), ObjectError> {
     let mut chapter = File::default();
     let snapshot = (Owner::Snapshot(state.index), &mut state.snapshot);
@@ -197,7 +197,7 @@ pub(super) struct Cluster {
     pub(super) now: u64,
     /// The nanoseconds by which the makers' clock is ahead.
     pub(super) skew: i64,
-    /// True if the store has the true time. Otherwise it has the makers' clock.
+    /// True if the store's clock is correct. Otherwise the store's clock has the same skew as the makers' clock.
     pub(super) has_store_clock: bool,
     /// The number of requests to groups.
     pub(super) group_requests: u64,
@@ -268,7 +268,7 @@ impl Cluster {
         self.store().memory.get_or_insert_with(Memory::new)
     }
 
-    /// Replaces the only key.
+    /// Replaces the store's only encryption key.
     pub(super) fn set_key(&mut self, name: &str, digits: &str) {
         let memory = std::mem::take(self.memory());
         *self.memory() = with_key(memory, name, digits);
@@ -358,7 +358,7 @@ impl Cluster {
         ages.max().unwrap_or(0)
     }
 
-    /// Runs a procedure to its end, while the cluster stands still.
+    /// Runs an async procedure to completion, without advancing the cluster.
     pub(super) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
         let (memory, polls) = (self.store().memory.take(), Cell::new(0));
         let mut runner = Runner::new(
@@ -376,7 +376,7 @@ impl Cluster {
         output
     }
 
-    /// Returns all restore points, oldest first, and checks that the catalog finds the objects of each.
+    /// Returns all restore points, oldest first, and checks that the store has the objects that each of them needs.
     pub(super) fn restore_points(&mut self) -> Vec<StoredMoment> {
         let names = self.memory().objects().map(|(name, _)| name);
         let mut times = Vec::from_iter(names.filter_map(name::time_of_moment));

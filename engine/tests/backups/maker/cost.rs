@@ -14,7 +14,7 @@ use super::cluster::{Cluster, Distant, SECOND};
 use crate::backups::simulated_time::EPOCH;
 
 const GROUPS: usize = 4;
-/// The dollars for a thousand requests of each kind.
+/// The price in dollars of a thousand requests of each kind.
 const PRICES: [(&str, f64); 5] = [
     ("create", 0.005),
     ("list", 0.005),
@@ -100,8 +100,8 @@ impl Site {
         ages
     }
 
-    /// Runs for an hour. Returns the cost in dollars of 30 days at that rate, and the ages of the
-    /// backup in that hour.
+    /// Simulates an hour. Returns the cost in dollars, extrapolated to 30 days, and the backup ages observed in that
+    /// hour.
     #[expect(
         clippy::print_stdout,
         reason = "the manual takes its figures from this"
@@ -148,7 +148,7 @@ fn a_load_that_pauses_or_is_heavy_does_not_wait_for_the_long_period() {
     }
     let mut oldest = 0;
     for second in 0..60_u64 {
-        // Hashes cannot be compressed.
+        // Use hashes as the payload, so that it cannot be compressed.
         let hashes =
             (0..1_000).map(|nth| cold::name::ContentHash::of(&(second << 32 | nth).to_le_bytes()));
         let bulk = Vec::from_iter(hashes.flat_map(|hash| hash.0));

@@ -1,5 +1,5 @@
-//! Tests what the restore point maker removes and locks, while clocks are wrong or the store is another
-//! cluster's.
+//! Tests which objects the restore point maker removes and locks, also if clocks are wrong or the store belongs to
+//! another cluster.
 
 use backup::name;
 use backup::retention::thin_group;
@@ -53,7 +53,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Returns the seconds of true time for which an object is still locked.
+    /// Returns the remaining time of an object's lock in seconds, by the correct clock.
     fn locked_for(&mut self, name: &str) -> u64 {
         let name = name.to_owned();
         match self.run(async |store| store.perform(Task::LockOf { name }).await) {

@@ -1,4 +1,4 @@
-//! Tests that the maker finds damaged objects, reports them truthfully and makes the backup whole again.
+//! Tests that the restore point maker finds damaged objects, reports them accurately and repairs the backup.
 
 use backup::catalog::{self, GroupRoute, RouteError};
 use backup::error::ObjectError;
@@ -37,7 +37,8 @@ async fn read_all(store: &Store, group: u64, route: &GroupRoute) -> Result<(), O
     Ok(())
 }
 
-/// Returns whether the preferred way to restore the newest restore point skips no damaged object, and can be read.
+/// Returns whether the newest restore point can be restored from its preferred objects, without a fallback around a
+/// damaged object.
 fn is_restorable(cluster: &mut Cluster) -> bool {
     let read = cluster.run(async |store| {
         let route = catalog::route(store, None).await?;
@@ -72,7 +73,7 @@ fn a_lost_object_of_any_kind_is_repaired_in_a_busy_and_in_an_idle_cluster() {
         .into_iter()
         .flat_map(|kind| [(kind, &[][..]), (kind, &[0, 1])])
     {
-        // A stored snapshot whose own object is missing looks like one that retention has removed.
+        // If the top-level object of a stored snapshot is missing, the snapshot looks as if retention had removed it.
         for is_missing in [false, true]
             .into_iter()
             .filter(|it| !it || kind != Kind::State)
@@ -84,7 +85,8 @@ fn a_lost_object_of_any_kind_is_repaired_in_a_busy_and_in_an_idle_cluster() {
                 false => flip(&mut cluster, &name),
             }
             assert!(!is_restorable(&mut cluster), "{name}");
-            // If a restore can avoid the lost object, an idle cluster repairs it only at its next restore point.
+            // If a restore can do without the lost object, the repair waits for the next restore point, which an idle
+            // cluster does not make.
             cluster.pass(9 * PERIOD, busy);
             let report = cluster.report();
             assert!(is_restorable(&mut cluster), "{name}: {report:?}");

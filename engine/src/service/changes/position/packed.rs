@@ -1,6 +1,6 @@
-//! The text of a position in many groups, which is `p` and then bytes in the URL-safe form of base64.
+//! The compact text form of a position that covers many groups: the letter `p`, followed by bytes in URL-safe base64.
 //!
-//! The bytes are a CRC-32 of the rest, so that a text that was cut off is refused, and then these fields for each group:
+//! The bytes begin with a CRC-32 of the rest, which detects a truncated text. These fields follow for each group:
 //!
 //! ```text
 //! varint   8 x (the group's number - the previous group's) + 4 if split off + 2 with a change + 1 with an account
@@ -19,7 +19,7 @@ use crate::service::changes::cursor::Cursor;
 
 pub(super) const PREFIX: char = 'p';
 
-/// The most characters for one group, which has four varints of up to ten bytes, and two hashes.
+/// The maximum number of characters for one group. A group has four varints of up to ten bytes, and two hashes.
 pub(super) const GROUP_CHARACTERS_MAX: usize = (4 * 10 + 8 + 4_usize).div_ceil(3) * 4;
 
 const SPLIT_OFF: u128 = 4;
@@ -82,7 +82,8 @@ pub(super) fn decode(text: &str) -> Option<Position> {
     Some(position)
 }
 
-/// Appends seven bits of a number to each byte, the lowest first. The high bit says that another byte follows.
+/// Appends a number as a varint: seven bits in each byte, the lowest first. The high bit says that another byte
+/// follows.
 fn push_varint(bytes: &mut Vec<u8>, mut number: u128) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);

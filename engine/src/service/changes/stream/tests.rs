@@ -168,7 +168,8 @@ fn a_position_after_a_lost_account_or_a_lost_transfer_is_refused() {
     assert!(Stream::new(1, kept, 1).is_err());
 }
 
-/// Returns a bank whose group 0 has only notes, which are no changes. They are written from this time on.
+/// Returns a bank whose group 0 has only notes, written from this time on. Notes are rows that do not appear as
+/// changes.
 fn with_notes(time: u64) -> Bank {
     let mut bank = Bank::new();
     bank.ledgers[0].raise(machine::levels::LEVEL_MAX);
@@ -271,8 +272,8 @@ fn a_stream_of_one_account_has_all_its_events_and_skips_most_others() {
     bank.read_all(&position).expect("the position is valid");
 }
 
-/// Books exchanges between all groups, of which four are under way at a time. Returns their number. `has_accounts` says
-/// which of them create two linked accounts instead.
+/// Books currency exchanges between all groups, four at a time, and returns their number. `has_accounts` selects the
+/// exchanges that create two linked accounts instead of transfers.
 fn exchange_concurrently(
     bank: &mut Bank,
     random: &mut SplitMix64,
@@ -333,7 +334,7 @@ fn a_stream_is_between_chains_exactly_when_it_has_both_legs_of_every_begun_excha
             bank.ledgers[group].raise(LEVEL_MAX);
             (0..2).for_each(|_| bank.add(group, true));
         }
-        // A seed has only transfers, only accounts, or both.
+        // Depending on the seed, the exchanges create only transfers, only accounts, or both.
         let has_accounts = |number: u128| [false, true, number % 3 == 1][seed as usize % 3];
         let exchanges = exchange_concurrently(&mut bank, &mut random, has_accounts);
         let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("the start");

@@ -1,4 +1,4 @@
-//! Gives changes of credit limits the statuses that depend on other groups.
+//! Checks changes of credit limits against the other groups, and determines the statuses that result from conflicts.
 //!
 //! ```text
 //! claim (the parts' groups) --> check (all) --> examine (all) --> give up claims --> the parts
@@ -6,9 +6,10 @@
 //!                                 revoke claims
 //! ```
 //!
-//! - A change whose id another group has used stays in its part, so that every attempt has parts of the same size. It
-//!   gets the id 0 there, which makes it fail, and its result is then corrected.
-//! - If an open intent has one of its ids, a part gives up its claim, and is handed back to the client.
+//! - If another group has used a change's id, the change still stays in its group's part, so that every attempt has
+//!   parts of the same size. Its id is set to 0 to make it fail, and the coordinator then substitutes the right status.
+//! - If an open transaction holds one of a part's ids, the part gives up its claim, and is returned to the client
+//!   unexecuted.
 
 use bytes::Bytes;
 use ledger::credit_limit::CreditLimit;
@@ -23,12 +24,13 @@ use crate::service::coordinator::id_checks::{IdCheck, Round};
 use crate::service::coordinator::plan::{self, PlannedRequest};
 use crate::service::gateway::route::Correction;
 
-/// The number of times that a request waits for a claim in a lower group, and the nanoseconds of its first wait.
+/// How often a request waits at most for a claim in a group with a lower number. The next constant is the length of the
+/// first wait.
 const WAITS_MAX: u32 = 4;
 const WAIT_NS: u64 = 2_000_000;
 
 impl IdCheck {
-    /// Returns the nanoseconds for which the current round's sub-requests wait.
+    /// Returns the delay in nanoseconds before the current round's sub-requests are sent.
     pub(in crate::service::coordinator) const fn pause_ns(&self) -> u64 {
         match self.round {
             Round::Check if self.waits > 0 => WAIT_NS << (self.waits - 1),
@@ -36,8 +38,10 @@ impl IdCheck {
         }
     }
 
-    /// Returns the round after the check. A claim may belong to a client that has gone, so it is revoked. The request in
-    /// the higher group waits briefly first, because two racing requests could otherwise revoke each other again and again.
+    /// Returns the round that follows the check.
+    ///
+    /// A conflicting claim is revoked, because its client may have gone. Of two racing requests, the one in the
+    /// higher-numbered group first waits briefly. They could otherwise revoke each other's claims for ever.
     pub(super) fn limits_checked(
         &mut self,
         answers: &[Bytes],

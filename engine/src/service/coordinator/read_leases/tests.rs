@@ -63,7 +63,8 @@ impl Cluster {
     }
 
     fn send(&mut self, gateway: usize, origin: u32, number: u32, operation: u8, body: Vec<u8>) {
-        // With this view number, no gateway ignores the request in favour of the leader's gateway.
+        // With this view number, every gateway serves the request itself, and does not leave it to the leader's
+        // gateway.
         let envelope = Envelope {
             cluster: 1,
             view: u32::MAX,
@@ -202,7 +203,7 @@ fn another_gateway_takes_over_when_the_connection_or_the_execution_is_gone() {
     cluster.gateways[0].gone(connection(1));
     cluster.pass(limits::SWEEP_NS);
     cluster.query(1, 1, 1);
-    // The reply may be lost with its connection.
+    // If the connection closes, the reply may have been lost.
     (2..4).for_each(|nth| cluster.finish(nth));
     cluster.gateways[1].gone(connection(1));
     cluster.pass(limits::SWEEP_NS);

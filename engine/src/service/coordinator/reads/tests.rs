@@ -1,4 +1,4 @@
-//! Tests how a coordinator sends, follows and ends reads, where the tests play the cores.
+//! Tests how a coordinator sends, tracks and ends reads. The tests answer in place of the cores.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ const fn connection(index: u32) -> ClientConnectionId {
     }
 }
 
-/// Returns a filter for the newest transfers of all ledgers up to a time, which needs no cut.
+/// Returns a filter for the newest transfers of all ledgers up to a fixed time. Such a query needs no consistent cut.
 fn newest(limit: u32) -> QueryFilter {
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (limit.into(), QueryFilter::REVERSED.into());
@@ -86,7 +86,7 @@ impl Rig {
         (self.coordinator).request(from, ENVELOPE, request, body.into(), self.now, out);
     }
 
-    /// Lets time pass, and returns the requests to cores since the last call with their nodes.
+    /// Advances the time. Returns the requests that were sent to cores since the last call, each with its node.
     fn sent(&mut self, nanos: u64) -> Vec<(usize, RequestHead)> {
         self.now = self.now.plus(nanos);
         self.coordinator.sweep(self.now);
@@ -222,7 +222,7 @@ fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
     let mut layout = rig.coordinator.sub_requests.routing.layout.clone();
     layout.nodes.truncate(1);
     rig.coordinator = Coordinator::new(layout, 0, Arc::default());
-    // A filter with the limit 0 takes room, but no group is queried for it.
+    // A filter with the limit 0 uses memory, but is sent to no group.
     let mut filters = vec![AccountFilter::new_zeroed(); 8_000];
     filters[0].limit = 1.into();
     for client in 1..300 {
