@@ -1,5 +1,6 @@
-//! The gateway: threads that accept TigerBeetle's protocol from clients and forward their requests
-//! to the cores. A node has as many of them as cores, and each connection belongs to one.
+//! The gateway: threads that accept TigerBeetle's protocol from clients and forward their requests to the cores.
+//!
+//! A node has one gateway thread for each core, and each connection belongs to one thread.
 //!
 //! ```text
 //! clients --> client_connections --> coordinator --> upstreams --> cores and remote regions
@@ -73,7 +74,7 @@ pub fn with_sessions(
 pub(crate) struct GatewaySetup {
     pub(crate) security: GatewaySecurity,
     pub(crate) remote: Option<RemoteRegions>,
-    /// The bound on the staleness of reads, if the local node may answer them.
+    /// The bound on the staleness of reads in milliseconds, or `None` if reads must be linearizable.
     pub(crate) stale_reads_ms: Option<u32>,
     pub(crate) lookup: Option<Lookup>,
     pub(crate) awake_ns: u64,

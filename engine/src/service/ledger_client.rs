@@ -14,9 +14,9 @@
 //!   in flight are sent together in the next request.
 //! - Each call is a separate batch, so a chain or a run of imported events never mixes with other
 //!   calls.
-//! - A call that waits for an open chain, for another region or for the object store holds up no
-//!   other call, so later calls may overtake it. Only a repetition of the same write waits until
-//!   that call has ended.
+//! - A call that waits for an open chain, for another region or for the object store does not block other calls, so
+//!   later calls may overtake it. The exception is a repetition of the same write, which waits until the original has
+//!   ended.
 //! - An acknowledged write is durable on a quorum. The client retries after a lost connection or a
 //!   leader's failure, and the write is still executed exactly once.
 //! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the
@@ -88,7 +88,7 @@ pub enum LedgerClientError {
         "the cluster has forgotten the session, so the outcome is unknown; repeat the call with the same ids"
     )]
     Forgotten,
-    /// The cluster refuses; a repetition would not help.
+    /// The cluster has refused the call, and a retry would not help.
     #[error("the cluster refuses: {}", explain(*.0))]
     Refused(Reason),
     /// No answer within the timeout. The call may still be carried out.
@@ -100,7 +100,7 @@ pub enum LedgerClientError {
     /// No node of the cluster answers at any of the addresses; contains the most specific error.
     #[error("no node of the cluster answers{}", because(.0.as_ref()))]
     NoNode(#[source] Option<ClientError>),
-    /// The operating system refuses a thread or a poll.
+    /// The operating system could not create a thread or a poller.
     #[error("the client's thread cannot be started")]
     Thread(#[source] std::io::Error),
 }
@@ -116,8 +116,8 @@ pub struct LedgerClient {
     cluster: Option<Arc<Discovery>>,
     caller: Option<Caller>,
     arrived: Option<Time>,
-    /// The value for the header field `latency`, which selects the rows to return if several groups
-    /// have the same id.
+    /// The value that reads send in the header field `latency`. Quorate uses that field to select which rows a lookup
+    /// returns if several groups have the same id.
     read_option: u32,
 }
 
@@ -139,8 +139,8 @@ impl LedgerClient {
         self.reader.directory_version() as usize
     }
 
-    /// Returns the directory (the assignment of ledgers to groups) by which recent writes were routed,
-    /// if any ledger was reassigned.
+    /// Returns the directory (the assignment of ledgers to groups) by which recent writes were routed, or `None` if no
+    /// ledger was ever reassigned.
     #[must_use]
     pub fn known_directory(&self) -> Option<Arc<ledger::directory::Directory>> {
         self.worker.directory()
@@ -174,8 +174,9 @@ impl LedgerClient {
         Self::discovered(discovery.map_err(|error| LedgerClientError::NoNode(error.into_cause()))?)
     }
 
-    /// Creates a client for a known layout. It connects when the first call is made. Calls wait until a
-    /// node has told the cluster's number of groups, which replaces the layout's.
+    /// Creates a client for a known layout. It connects when the first call is made.
+    ///
+    /// Calls wait until a node has reported the cluster's number of groups. That number replaces the one in the layout.
     ///
     /// # Errors
     /// Returns `Thread` if the worker thread cannot be started.
@@ -207,18 +208,21 @@ impl LedgerClient {
         }
     }
 
-    /// Returns a client that shares these connections and acts for `caller`, whose rights then
-    /// apply. A cluster with TLS accepts this only with a node's certificate, which
-    /// [`Server::client`](crate::Server::client) uses. A gateway accepts it only from its own
-    /// process. A name without a role, such as `cards`, stands for the client `client/cards`.
+    /// Returns a client that shares these connections and acts on behalf of `caller`, with that caller's rights.
+    ///
+    /// A cluster with TLS allows this only if the client has a node's certificate, as
+    /// [`Server::client`](crate::Server::client) does. A gateway allows it only for clients in its own process. A name
+    /// without a role, such as `cards`, stands for the client `client/cards`.
     #[must_use]
     pub fn acting_for(self, caller: Option<Caller>) -> Self {
         let caller = caller.map(Caller::with_role);
         Self { caller, ..self }
     }
 
-    /// Returns a client whose calls count in the nodes' latencies from this time of [`SystemClock`] on, at which
-    /// the request that they serve has arrived. With `None`, which is the default, a call counts from its start.
+    /// Returns a client for which the nodes measure each call's latency from `arrived`, a time of [`SystemClock`].
+    ///
+    /// Pass the arrival time of the request that the calls serve. With `None`, which is the default, a call's latency
+    /// is measured from its start.
     #[must_use]
     pub fn arrived_at(self, arrived: Option<Time>) -> Self {
         Self { arrived, ..self }
@@ -291,8 +295,10 @@ impl LedgerClient {
         self.submit(operation::LOOKUP_TRANSFERS, &little_endian(ids))
     }
 
-    /// Looks up the transfers that posts or voids name, in all groups. The old history is searched only for the
-    /// ids that are not found without it, so an open pending transfer is found while the object store is away.
+    /// Looks up, in all groups, the pending transfers that posts or voids refer to.
+    ///
+    /// Old history is searched only for the ids that are not found elsewhere. An open pending transfer is thus found
+    /// even while the object store is unreachable.
     ///
     /// # Errors
     /// Fails if a lookup does.
@@ -358,8 +364,8 @@ impl LedgerClient {
         self.submit(operation::GET_BALANCES_AT, moments)
     }
 
-    /// Returns the sums of an account's transfers by period. If `next` of the last record is not 0,
-    /// call again with it as `timestamp_min`.
+    /// Returns the sums of an account's transfers by period. If the last record's `next` is not 0, call again with that
+    /// value as `timestamp_min`.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.

@@ -1,5 +1,7 @@
-//! The node as `quorate-engine` offers it: with the ledger's access table, names of operations and gateway,
-//! so that its state machine may be the ledger, wrap it, or be any other.
+//! The `Node` that `quorate-engine` exports, which adds the ledger's access table, operation names and gateway to the
+//! generic node.
+//!
+//! Its state machine may be the ledger, a wrapper around the ledger, or any other state machine.
 
 use std::any::Any;
 use std::ops::Deref;
@@ -40,7 +42,7 @@ pub fn ledger_application() -> Application {
 pub struct Node(node::Node);
 
 impl Node {
-    /// Begins to describe how the node of the formatted folder `dir` is started.
+    /// Returns a builder for the node in the formatted folder `dir`.
     pub fn builder(dir: impl Into<PathBuf>) -> NodeBuilder {
         NodeBuilder(node::Node::builder(dir).application(ledger_application()))
     }

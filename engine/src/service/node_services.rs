@@ -73,8 +73,8 @@ pub(crate) fn start(
         let client = || client_of(layout, node, &founding, tls.as_ref());
         let mut scales = ScaleReader::new(region, client());
         threads.push(in_rounds("region-scales", move || _ = scales.round())?);
-        // A new map of regions must not remove the cluster that decides an open payment, so the map's
-        // file is read directly after each count of the open payments.
+        // Read the map's file directly after each count of the open payments, because a new map of regions must not
+        // remove the cluster that decides an open payment.
         let mut file = MapFile::new(region, layout, node, client());
         threads.push(ServiceThread::start(
             "region-map",
@@ -117,7 +117,7 @@ pub(crate) fn client_of(
     node::Client::of_node(discovery, node).into()
 }
 
-/// Starts a thread that repeats `round` as often as the regions' reports are collected.
+/// Starts a thread that calls `round` at the same interval at which the regions' reports are collected.
 fn in_rounds(
     name: &'static str,
     mut round: impl FnMut() + Send + 'static,

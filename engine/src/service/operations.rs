@@ -1,4 +1,5 @@
-//! What the measurements know about the ledger's operations: their names, and where their events name accounts and ledgers.
+//! Describes the ledger's operations for the metrics: their names, and the positions of account ids and ledgers in
+//! their events.
 
 use std::mem::offset_of;
 
@@ -33,7 +34,7 @@ pub(crate) fn operation_name(number: u8) -> Option<String> {
     Some(name.to_lowercase())
 }
 
-/// Passes the events of a request to a ledger to `each`, without reading any of them.
+/// If this is a request to a ledger, passes its events to `each`. The events' contents are not examined.
 pub(crate) fn find_events(operation: u8, body: &[u8], each: &mut dyn FnMut(Events<'_>)) {
     if operation == RESERVE {
         for (_, transfers) in reserves(body).unwrap_or_default() {

@@ -29,19 +29,20 @@ use node::runtime::memory;
 /// The bytes of one transfer's row plus the account balances stored with it.
 const TRANSFER_BYTES: u64 = 128 + 64;
 
-/// Bytes touched in one uninterrupted step: one huge page, about a millisecond if the host has to
-/// find it.
+/// The bytes that are touched in one uninterrupted step. This is one huge page, which takes about a millisecond if the
+/// host has to allocate it.
 const TOUCHED_BYTES: usize = 2 << 20;
 
-/// After each step the thread sleeps for this many times its duration.
+/// After each step, the thread sleeps for this multiple of the step's duration.
 const RESTS: u32 = 3;
 
 /// Transfers that have not been written to a chapter (an immutable file of transfers) yet may use
 /// `1 / MEMORY_SHARE` of the memory.
 const MEMORY_SHARE: u64 = 8;
-/// The default cap per core on memory for transfers that are not in a chapter file yet. At full load it
-/// lasts several times as long as the longest pause between writing two chapters. A follower may need
-/// 50 % more, which is still below a gigabyte.
+/// The default cap per core on memory for transfers that are not in a chapter file yet.
+///
+/// At full load, filling this memory takes several times as long as the longest pause between two chapter writes. A
+/// follower may need 50 % more, which is still below a gigabyte.
 const CORE_BYTES: u64 = 512 << 20;
 /// Memory of a transfer that is not yet in a chapter file: its row, its balances and its index
 /// entries.
@@ -69,8 +70,8 @@ pub(crate) fn waiting_within(layout: &Layout, bytes: u64) -> u64 {
     bytes / WAITING_TRANSFER_BYTES / layout.groups.max(1)
 }
 
-/// Returns the bytes of memory that a node may use for transfers that are not yet in a chapter
-/// file. Nodes that the layout puts on one host divide the amount.
+/// Returns the bytes of memory that a node may use for transfers that are not yet in a chapter file. Nodes that share a
+/// host get equal parts of the amount.
 #[must_use]
 pub(crate) fn share(layout: &Layout, node: NodeId) -> u64 {
     let host = |id: u32| layout.nodes.iter().find(|known| known.id == id);

@@ -56,12 +56,12 @@ use node::telemetry::bank::{Bank, NodeReport};
 
 /// The map of all regions, and the certificates of the local region.
 ///
-/// A running server follows changes of the map's file. Each of its threads has a clone of this
-/// value, and switches to a new map between two pieces of its work.
+/// A running server follows changes of the map's file. Each of its threads has a clone of this value, and switches to a
+/// new map only between two tasks.
 #[derive(Clone, Debug)]
 pub struct Region {
     path: PathBuf,
-    /// The map that the file had when it was opened.
+    /// The map that was read from the file at the start.
     given: Arc<Regions>,
     map: Arc<Regions>,
     tls: Tls,
@@ -85,12 +85,14 @@ pub(crate) struct Findings {
     map: Arc<Regions>,
     /// The node's data folder, once the node has started.
     folder: Option<PathBuf>,
-    /// True until a search has found no local account in the ledgers that the node's first map gives to others.
+    /// True until a search has confirmed that this cluster has no accounts in the ledgers that the node's first map
+    /// assigns to other regions.
     is_map_unchecked: bool,
-    /// True while the gateway must not route by that map, because this cluster may never have used it.
+    /// True while the gateway must not route by the node's first map, because that map is unchecked and may be new to
+    /// this cluster.
     is_map_withheld: bool,
     own_scales: Scales,
-    /// The scales that the other regions have last reported, by their clusters.
+    /// The ledgers' scales (decimal places) that each other region has last reported, keyed by cluster number.
     remote_scales: BTreeMap<u64, Scales>,
     /// The clusters that decide this region's payments, best first, once the survey has ordered them.
     deciders: Option<Vec<u64>>,
@@ -98,9 +100,9 @@ pub(crate) struct Findings {
     routes: Routes,
     /// The problems that `watch`, `map_file` and `survey` have found, by their [`Source`].
     troubles: [Vec<Trouble>; 3],
-    /// The node's report about itself, of which each thread fills in what it knows.
+    /// The node's report about itself. Each thread fills in its own fields.
     pub(crate) own: NodeReport,
-    /// The clusters for whose decisions open payments wait.
+    /// The decision clusters for which open payments are waiting.
     awaited: BTreeSet<u32>,
     /// The number of payments that the peering port has received from each cluster.
     pub(crate) received: BTreeMap<u64, u64>,
@@ -154,7 +156,7 @@ impl Region {
         })
     }
 
-    /// Returns the region that these settings name, if any.
+    /// Returns the region that is configured in these security settings, if any.
     #[must_use]
     pub fn of(security: &Security) -> Option<&Self> {
         let region: &dyn Any = &**security.region()?;
@@ -223,7 +225,7 @@ impl Region {
         &self.map
     }
 
-    /// File and line of the region at this position, for messages.
+    /// Returns the file name and the line of the map's region at this position, for use in messages.
     pub(crate) fn origin(&self, position: usize) -> String {
         format!(
             "{}, line {}",
@@ -240,7 +242,7 @@ impl Region {
         &self.tls
     }
 
-    /// Returns the position of this cluster's region in the map, and checks that its groups and the
+    /// Returns the position of this cluster's region in the map, and checks that the cluster's groups and the
     /// certificate match the map.
     ///
     /// # Errors

@@ -1,10 +1,9 @@
 //! Runs the transaction resolver for a [`Node`](crate::Node) whose groups are ledgers. A
 //! [`Server`](crate::Server) does that by itself.
 //!
-//! The resolver completes cross-group transactions whose coordinator has disappeared. The node's other
-//! background services run with it, and carry new versions of the rules to all groups. In a region they
-//! also check the payments with other regions, watch the file with the map of regions, and collect all
-//! regions' reports.
+//! The resolver completes cross-group transactions whose coordinator has disappeared. The node's other background
+//! services run with it, and copy new versions of the rules to all groups. In a region, these services also check the
+//! payments with other regions, watch the file with the map of regions, and collect all regions' reports.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! The sessions of the ledger's clients, whose requests are lists of batches as in TigerBeetle's protocol.
+//! Client sessions for the ledger, which execute each request at most once. A request is a list of batches, as in
+//! TigerBeetle's protocol.
 //!
 //! [`Sessions`] is a state machine that wraps the ledger. It keeps the last reply to each client in the
 //! [table](machine::sessions) that every state machine has, so that a retried request is executed at most once.
@@ -18,16 +19,16 @@
 //! both from the session's first request.
 //!
 //! - A group executes each request number at most once, and repeats its reply byte for byte.
-//! - An evicted session is never mistaken for a new one. A group refuses an unknown session unless its
-//!   number is above the highest one evicted for its client identity.
+//! - An evicted session is never mistaken for a new one. A group refuses an unknown session unless the session's number
+//!   is higher than that of every evicted session of the same client identity.
 //! - A request from a gateway's client is executed only if the tables have capacity for all its events,
 //!   because those clients use TigerBeetle's protocol, which has no status for a full table.
 //! - A request is not executed while the inner state machine says that its events must wait for
 //!   unfinished work, such as an open cross-group transaction. The client retries it later.
 //! - In a group whose requests carry their callers' names, a session that belongs to a
 //!   certificate's holder cannot be used by any other client.
-//! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
-//!   used one of the client identity that has the most sessions.
+//! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently used session of the
+//!   client identity that has the most sessions.
 
 pub mod claims;
 pub mod origins;
@@ -92,12 +93,14 @@ pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
     Some((body, verdict, outcome))
 }
 
-/// The value that replaces an [`Outcome`] when a table is full. The request was neither executed
+/// The outcome code that a reply has in place of an [`Outcome`] if a table is full. The request was neither executed
 /// nor remembered, and may be retried.
 const NO_ROOM: u32 = 4;
 
-/// The value that replaces an [`Outcome`] when a request needs data that a split has moved to another
-/// group. It is remembered like a reply, so that this group executes no retry of the request.
+/// The outcome code that a reply has in place of an [`Outcome`] if the request needs data that a split has moved to
+/// another group.
+///
+/// The group remembers this outcome like a reply, so that it executes no retry of the request.
 const MOVED: u32 = 5;
 
 /// Returns whether this reply to a [`Once`] says that the group will never execute the request.
@@ -153,8 +156,8 @@ impl<M: StateMachine> Sessions<M> {
         &self.inner
     }
 
-    /// Forgets all sessions. Use it only on the state from which a new cluster starts. In an
-    /// existing cluster, a client's retried request could then be executed twice.
+    /// Forgets all sessions. Use it only on the state from which a new cluster starts. In an existing cluster,
+    /// forgetting them could let a retried request be executed twice.
     pub fn forget_all(&mut self) {
         self.table.clear();
     }
@@ -203,8 +206,7 @@ impl<M: StateMachine> Sessions<M> {
         known().is_some_and(|(caller, [.., origin])| origins::is_anothers(origin, &caller))
     }
 
-    /// Returns whether this is a new request from a gateway's client for which a table has no
-    /// capacity.
+    /// Returns whether this is a new request from a gateway's client, and a table lacks the capacity for its events.
     fn has_to_wait(
         &self,
         once: Once,
@@ -462,8 +464,8 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
                         .map_err(|_| Refusal::MalformedBody)?;
                     for batch in batches.iter() {
                         match self.inner.admit(once.inner, batch) {
-                            // A full table does not refuse a session's request here, because each
-                            // event gets its own result.
+                            // Do not refuse a session's request here because a table is full. Each event gets its own
+                            // result instead.
                             Ok(_) | Err(Refusal::Full) => {}
                             Err(refusal) => return Err(refusal),
                         }
@@ -646,7 +648,7 @@ impl<M: StateMachine> hooks::Admitting for Sessions<M> {
             .needs_caller(once.map_or(operation, |(once, ..)| once.inner))
     }
 
-    /// Only the requests of sessions are deferred, because only a session is shared with other calls.
+    /// Only a session's request is deferred for a failed site, because only a session could hold up other calls.
     fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
         let (caller, operation, payload) = self.split(operation, payload);
         let expected = || {
@@ -708,9 +710,9 @@ impl<M: StateMachine> hooks::Upkeep for Sessions<M> {
     }
 
     fn take_sites(&mut self) -> u8 {
-        // A rule may demand copies at several sites before the reply. For a retry it is unknown which
-        // rules the original request matched, so demand the most sites that any rule does. The original
-        // entry precedes this one, so a site that has this entry has the original too.
+        // A rule may demand copies at several sites before the reply. For a retry, it is unknown which rules the
+        // original request matched, so use the highest number of sites in any rule. The original entry precedes this
+        // one, so a site that has this entry has the original too.
         let repeated = std::mem::take(&mut self.has_repeated)
             .then(|| self.inner.hooks().placement.residency());
         let most = repeated.flatten().map_or(0, Residency::sites_max);

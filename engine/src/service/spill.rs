@@ -6,7 +6,8 @@
 //! - Spill files are not durable. A starting node fills new ones from its snapshot and log.
 //! - A file's disk space is allocated up front. If the file system cannot preallocate, twice the
 //!   size must be free. Without space, the chunk is kept in memory and the node continues.
-//! - If a page still finds no disk space later, it moves to memory, and so does every later chunk.
+//! - If the disk nevertheless runs out of space when a page is written, that page moves to memory. All later chunks are
+//!   then kept in memory too.
 //! - A page that the device cannot read is lost. The node's cores then stop before any message
 //!   depends on it, and restart from snapshot and log ([`wal::mapping`]).
 #![expect(
@@ -93,7 +94,7 @@ fn is_encrypted(device: &Path) -> bool {
 fn chunk(folder: &Path, bytes: usize) -> io::Result<MmapMut> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC | OFlags::EXCL;
     let file: File = rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?.into();
-    // Makes a copy-on-write file system (btrfs) write this file in place. Others ignore it.
+    // Disable copy-on-write for this file on btrfs. Other file systems ignore the flag.
     let _ = ioctl_getflags(&file).and_then(|flags| ioctl_setflags(&file, flags | IFlags::NOCOW));
     match fallocate(&file, FallocateFlags::empty(), 0, bytes as u64) {
         Ok(()) => {}

@@ -656,7 +656,7 @@ fn read_page(
     let times = changes.iter().map(|(change, _)| change.event.timestamp);
     let newest = times.map(|time| time.get()).fold(0, u64::max);
     let older = accounts.partition_point(|one| one.timestamp <= newest);
-    // An account that follows the last change may also follow one that was made between the two reads.
+    // If an account is newer than the last change, an unread change between the two reads may precede it.
     let has_gap = older < accounts.len()
         && changes.len() < rows
         && id.is_none()

@@ -18,8 +18,10 @@ use rustc_hash::FxHashMap;
 
 use crate::service::gateway::limits;
 
-/// The affinity score of a client that is known to depend on this gateway. Each sign that another gateway serves the
-/// client subtracts 1, and at 0 the client's requests are left to the leader's gateway.
+/// The affinity score of a client that is known to depend on this gateway.
+///
+/// Each sign that another gateway serves the client subtracts 1. At 0, the client's requests are left to the leader's
+/// gateway.
 const SURE: u8 = 8;
 /// The initial affinity score of a client that did not know the leader.
 const PERHAPS: u8 = 2;

@@ -231,7 +231,7 @@ impl Coordinator {
                 // The local replica may not know a new session yet, so check with the leader before
                 // evicting the client.
                 Err(_) if std::mem::take(&mut request.may_be_stale) => self.first_step(id, now),
-                // A gateway lets its client retry, because the level rises when a node like this one leads.
+                // A gateway lets its client retry, because the format level rises once an upgraded node leads.
                 Err(Reason::ReleaseTooHigh) if routing.own.is_some() => RequestStep::Drop,
                 Err(reason) => RequestStep::Evict(reason),
             },

@@ -27,9 +27,10 @@ use crate::service::region::remote::RemoteRegions;
 use node::client::leaders;
 use node::telemetry::gateway::Counters;
 
-/// The client request id of a sub-request whose answer no client waits for, such as a keep-alive.
+/// The placeholder in place of a client request's id, for a sub-request whose answer no client waits for, such as a
+/// keep-alive.
 pub(super) const UNAWAITED: u64 = u64::MAX;
-/// The client request id of a call of a background service.
+/// The placeholder in place of a client request's id, for a call that a background service has made.
 pub(super) const CALL: u64 = u64::MAX - 1;
 
 /// The part of a client request that one group answers.
@@ -52,10 +53,10 @@ pub(super) struct SubRequest {
     /// The number of tries that a core has refused. A refused copy is never executed.
     pub(super) refusals: u32,
     pub(super) began_at: Time,
-    /// True if it may share a message with others; see [`super::joining`].
+    /// True if this sub-request may share a message with others; see [`super::joining`].
     pub(super) may_join: bool,
-    /// True if this is a read that the group refuses unless the group has the expected version of the
-    /// directory of ledgers.
+    /// True if this is a read that carries a version of the directory of ledgers. The group refuses the read if it has
+    /// another version.
     pub(super) names_version: bool,
     pub(super) state: SubRequestState,
 }
@@ -87,7 +88,7 @@ impl SubRequest {
         address::cluster(self.group) != 0
     }
 
-    /// Returns the bound on staleness, if the next try goes to the local node.
+    /// Returns the bound on staleness if the next try is a stale read at the local node, and otherwise `None`.
     pub(super) const fn stale_ms(&self) -> Option<u32> {
         match self.target {
             Target::Stale(bound_ms) if self.tries == 0 => Some(bound_ms),
@@ -116,7 +117,7 @@ pub(super) enum Target {
     Leader,
     /// The table of read leases at the group's leader; see [`super::read_leases`].
     ReadLeases,
-    /// At the first try, the local node's replica, if it is at most this many milliseconds behind.
+    /// The first try goes to the local node's replica, which answers if it is at most this many milliseconds behind.
     Stale(u32),
 }
 
@@ -137,7 +138,8 @@ pub(super) struct SubRequests {
     /// The ids of sub-requests that wait to be sent, ordered by their due time.
     due: BTreeSet<(Time, u64)>,
     pub(super) joining: Joining,
-    /// The probes, the cancellations and the renewals and releases of read leases that the next tick sends.
+    /// The small messages that the next tick sends: probes and cancellations of reads, and renewals and releases of
+    /// read leases.
     pub(super) outbox: Vec<Effect>,
     /// The newest id of a client request, a sub-request or any other message.
     pub(super) last_id: u64,
@@ -166,7 +168,7 @@ impl SubRequests {
         self.last_id
     }
 
-    /// Returns the time at which there is next something to send.
+    /// Returns the time at which the next message is due to be sent.
     pub(super) fn next_due(&self) -> Option<Time> {
         match self.outbox.is_empty() && self.joining.unsent.is_empty() {
             true => self.due.first().map(|(due, _)| *due),
@@ -270,7 +272,7 @@ impl SubRequests {
         }
     }
 
-    /// Ends the poll with this id, answered or not.
+    /// Ends the poll for the leader that has this id, whether or not it was answered.
     pub(super) fn end_poll(&mut self, id: u64) {
         self.all.remove(&id);
         self.is_polling = false;
@@ -314,7 +316,7 @@ impl SubRequests {
         }
     }
 
-    /// Changes the time at which those of these sub-requests are sent that have had no try yet.
+    /// Sets a new time for the first try of these sub-requests. Sub-requests that were already sent are not affected.
     pub(super) fn reschedule(&mut self, ids: &[u64], due: Time) {
         for &id in ids {
             let unsent = self.all.get(&id).filter(|one| one.tries == 0);
@@ -342,7 +344,7 @@ impl SubRequests {
         self.lose(&lost, now);
     }
 
-    /// Records a node's number of cores, and repeats the sub-requests that belong at another core now.
+    /// Records a node's number of cores, and resends any sub-request that went to the wrong core of that node.
     pub(super) fn set_cores(&mut self, node: usize, cores: u16, now: Time) {
         let before = self.routing.cores_of(node);
         if before == cores {
@@ -374,7 +376,7 @@ impl SubRequests {
         }
     }
 
-    /// Schedules a retry of sub-requests whose last try is lost. A poll is not repeated.
+    /// Schedules a retry of sub-requests whose last try was lost. A poll for the leader is not retried.
     pub(super) fn lose(&mut self, lost: &[u64], now: Time) {
         for &id in lost {
             match self.all[&id].in_flight {
@@ -421,9 +423,10 @@ impl SubRequests {
         silent.map(|(id, _)| *id).collect()
     }
 
-    /// Sends a dummy transaction to a decision cluster (which records whether payments between regions
-    /// commit) that is new or unresponsive. An answer makes the cluster eligible again, without risking
-    /// a real payment on it.
+    /// Sends a dummy transaction to a decision cluster that is new or unresponsive.
+    ///
+    /// A decision cluster records whether payments between regions commit. If it answers, it becomes eligible again,
+    /// and no real payment was risked to find that out.
     pub(super) fn probe_deciders(&mut self, now: Time, out: &mut Vec<Effect>) {
         let remote = self.routing.remote.as_mut();
         let Some(group) = remote.and_then(|remote| remote.take_probe(now)) else {

@@ -1,8 +1,9 @@
 //! Lets the long requests of one coordinator take turns when they contend for accounts.
 //!
-//! A request that [rests](transaction::sequence::IntentCoordinator::is_resting) can only guess when its
-//! competitor ends. If this coordinator runs another long request, that is the likely competitor, so the resting
-//! request is parked until a long request ends, or until none advances.
+//! A request [rests](transaction::sequence::IntentCoordinator::is_resting) when it backs off to let a competing request
+//! finish. It can only guess how long that takes. If this coordinator runs another long request, that request is the
+//! likely competitor. The resting request is then *parked* until a long request ends, or until no long request makes
+//! progress.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ const STALL_NS: u64 = 2_000_000_000;
 pub(super) struct Turns {
     running: BTreeSet<u64>,
     parked: BTreeSet<u64>,
-    /// The time after which progress of a running request extends the wait of the parked ones again.
+    /// The earliest time at which a running request's progress extends the parked requests' wait again.
     prolong_at: u64,
 }
 
@@ -29,7 +30,7 @@ impl Turns {
         self.running.insert(id);
     }
 
-    /// Returns whether a resting request is parked, because another one is running.
+    /// Parks a resting request if another long request is running. Returns whether it was parked.
     fn rest(&mut self, id: u64) -> bool {
         self.running.remove(&id);
         let is_parked = !self.running.is_empty();
@@ -84,7 +85,7 @@ mod tests {
     fn a_resting_request_waits_until_a_long_request_ends_and_the_oldest_goes_first() {
         let mut turns = Turns::default();
         (1..=3).for_each(|id| turns.run(id));
-        // The last running request has nobody to wait for.
+        // The last running request is not parked, because there is no other request to wait for.
         assert_eq!([2, 1, 3].map(|id| turns.rest(id)), [true, true, false]);
         assert_eq!(turns.end(9), None);
         assert_eq!([3, 1, 2].map(|id| turns.end(id)), [Some(1), Some(2), None]);

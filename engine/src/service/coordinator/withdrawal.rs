@@ -5,15 +5,15 @@
 //!
 //! - If a group's part of the request has to wait (is *held*), the part is *withdrawn*: it is returned
 //!   unexecuted, and the client sends its calls again separately.
-//! - A ledger client's own coordinator also withdraws a whole request that has to wait before its first
-//!   write, for a lookup or a check of its ids in the object store.
+//! - A ledger client's own coordinator also withdraws a whole request that has to wait before its first write, because
+//!   a lookup or a check of its ids needs the object store.
 //! - The coordinator does not start a chain over several groups. The client sends the chains of each call
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
 //!
-//! Another copy of a held part may still be on its way to the group. In that case, the coordinator
-//! first sends an empty part under the same request number. The group executes only one of the two, and
-//! its answer shows which.
+//! Another copy of a held part may still be on its way to the group. In that case, the coordinator first sends an empty
+//! part under the same request number. The group executes either the copy or the empty part, and its answer shows
+//! which.
 
 use bytes::Bytes;
 use ledger::status::CreateResult;
@@ -30,14 +30,14 @@ use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::route::Chains;
 
-/// The value of `parent` in a request of a ledger client's session. TigerBeetle's clients have a checksum
-/// there.
+/// The value of the header field `parent` that marks a request in a ledger client's session. TigerBeetle's clients put
+/// a checksum in that field.
 pub(crate) const OF_LEDGER_CLIENT: u128 = 1;
 /// The value of `parent` in a request without a session, whose chains all run as transactions.
 pub(crate) const WITHOUT_SESSION: u128 = 2;
 
-/// The value of the header field `latency` with which a ledger client's lookup requests the rows of
-/// all groups. Any other non-zero value names a ledger, and limits the read to that ledger's group.
+/// A ledger client puts this value into the header field `latency` if a lookup should return the matching rows of all
+/// groups. Any other non-zero value limits the read to that ledger's group.
 pub(crate) const WITH_DUPLICATES: u32 = u32::MAX;
 
 /// The status of an event that was withdrawn and not executed. The ledger has no such status.
@@ -74,8 +74,10 @@ impl ClientRequest {
         }
     }
 
-    /// Returns results that hand the whole request back to the client, if it has written nothing yet and
-    /// `status` means that it must wait. A gateway never does that, because another may have executed the request.
+    /// Returns results that hand the whole request back to the client, if the request has written nothing yet and
+    /// `status` means that it must wait.
+    ///
+    /// A gateway never does that, because another gateway may have executed the request.
     pub(super) fn withdrawn_whole(&self, status: Status, routing: &Routing) -> Option<Bytes> {
         let waits =
             matches!(self.phase, Phase::Lookups(_) | Phase::Ids(_)) && status == Status::Busy;
@@ -103,8 +105,9 @@ impl ClientRequest {
         }
     }
 
-    /// Returns whether the request's parts may be returned to the client unexecuted. They may not
-    /// if the coordinator runs the request's chains itself, because those chains must be executed
+    /// Returns whether the request's parts may be returned to the client unexecuted.
+    ///
+    /// That is not allowed if the coordinator runs the request's chains itself, because those chains must be executed
     /// after the parts.
     pub(super) fn may_withdraw(&self) -> bool {
         let has_chains =

@@ -1,4 +1,4 @@
-//! Accepts the gateway's connections, and hands each to the thread that has the fewest.
+//! Accepts the gateway's connections, and hands each to the thread that has the fewest connections.
 //!
 //! The kernel could spread connections over several listeners, but it chooses by a hash. A few busy
 //! clients would then often share one thread while others are idle.
@@ -23,12 +23,12 @@ const ACCEPTS_PER_TURN: usize = 64;
 /// A new connection, its source address, and its user if users are checked.
 type Arrival = (TcpStream, (IpAddr, Option<Result<u32, Stranger>>));
 
-/// The end at which a thread receives its connections.
+/// The receiving end of the channel through which a thread gets its new connections.
 pub(super) struct Inlet {
     arrivals: Receiver<Arrival>,
-    /// The thread's connections, including those on their way to it.
+    /// The number of the thread's connections, including those that are still in the channel.
     load: Arc<AtomicU64>,
-    /// The part of `load` that has reached the thread.
+    /// The number of connections in `load` that the thread has taken from the channel.
     arrived: u64,
 }
 
@@ -79,7 +79,8 @@ pub(super) struct Acceptor {
     /// The check of new connections, if only certain local users may connect without a certificate.
     user_check: Option<UserCheck<IpAddr>>,
     outlets: Vec<Outlet>,
-    /// True until `accept` would block, because the poll is edge-triggered.
+    /// True while the listener may have more connections. The poll is edge-triggered, so `accept` must be called until
+    /// it would block.
     has_more: bool,
     /// True if connections cannot be accepted at the moment, and no event will signal when they
     /// can.
@@ -118,8 +119,10 @@ impl Acceptor {
         self.has_more = true;
     }
 
-    /// Hands a bounded number of connections to the threads. While `is_withheld` is true, because the
-    /// node may be a copy of another node, new connections stay in the listener's backlog.
+    /// Hands a bounded number of connections to the threads.
+    ///
+    /// While `is_withheld` is true, as when the node may be a copy of another node, new connections stay in the
+    /// listener's backlog.
     pub(super) fn accept(&mut self, is_withheld: bool) {
         while let Some((stream, from, user)) = self.user_check.as_mut().and_then(UserCheck::take) {
             self.hand_over((stream, (from, Some(user))));

@@ -2,10 +2,10 @@
 //!
 //! - A client loses its connection if it sends an invalid message, stalls in the middle of one, or
 //!   does not read its replies. Other clients are not affected.
-//! - The number of connections is limited. At the limit, a new connection replaces the oldest one that
-//!   has not sent a valid message yet. If there is none, the client identity (certificate holder, local
-//!   user or address) with the most connections loses the one that has been idle longest. If the new
-//!   connection comes from that same identity, it is closed instead.
+//! - The number of connections is limited. At the limit, a new connection replaces the oldest one that has not sent a
+//!   valid message yet. If all have sent one, the client identity (certificate holder, local user or address) with the
+//!   most connections loses its longest-idle connection. If the new connection comes from that same identity, the new
+//!   connection is closed instead.
 
 mod refused;
 mod secured;
@@ -56,7 +56,7 @@ struct ClientConnection {
     proven: bool,
     /// The name in the connection's certificate.
     caller: Option<Caller>,
-    /// The reason why the connection failed the check of local users, and so needs a certificate.
+    /// If the connection's user is not an allowed local user, the reason why. Such a connection needs a certificate.
     stranger: Option<Stranger>,
     /// The kernel may have more to read.
     readable: bool,
@@ -78,12 +78,12 @@ pub(crate) struct ClientConnections {
     reception: Option<Reception>,
     /// Connections that may be read without another event from the kernel.
     pub ready: VecDeque<ClientConnectionId>,
-    /// Closed connections that the coordinator has to learn of.
+    /// The closed connections of which the coordinator has not been told yet.
     pub gone: Vec<ClientConnectionId>,
     /// The name in the certificate of the connection that was read last. That connection may have
     /// closed since.
     pub(crate) last_reader: Option<Caller>,
-    /// The time at which the messages that were read last had begun to arrive.
+    /// The time at which the first bytes of the most recently read messages arrived.
     pub(crate) last_arrival: Time,
 }
 
@@ -128,7 +128,7 @@ impl ClientConnections {
         Some(self.slots.get(slot)?.as_ref()?.id)
     }
 
-    /// Accepts a connection whose `user` may have been checked. A user who is
+    /// Adds a new connection. `user` is the result of the check of local users, if that check is enabled. A user who is
     /// not allowed needs a certificate.
     pub(crate) fn admit(
         &mut self,
@@ -196,9 +196,10 @@ impl ClientConnections {
         Ok(())
     }
 
-    /// Closes a connection to free a slot, and returns the slot's index. Chooses the oldest
-    /// connection without a valid message, or else the longest idle one of the client identity with
-    /// the most connections.
+    /// Closes a connection to free a slot, and returns the slot's index.
+    ///
+    /// The victim is the oldest connection that has sent no valid message. If there is none, it is the longest-idle
+    /// connection of the client identity with the most connections.
     fn crowd_out(&mut self, newcomer: Origin) -> Option<usize> {
         let strangers = self
             .slots
@@ -237,8 +238,10 @@ impl ClientConnections {
             .filter(|connection| connection.id.turn == id.turn)
     }
 
-    /// Returns the connection's id after a read. The client identity in the id changes once, before the
-    /// first message, from the source address to the certificate's holder.
+    /// Returns the connection's current id, which a read may have changed.
+    ///
+    /// The id includes the client identity. After the TLS handshake, that identity changes from the source address to
+    /// the certificate's holder.
     pub(crate) fn identified(&self, id: ClientConnectionId) -> ClientConnectionId {
         let open = self.slots[id.place as usize].as_ref().map(|open| &open.id);
         let mut known = open.into_iter().chain(self.gone.iter().rev());

@@ -1,8 +1,8 @@
-//! The callers for whom ledger clients of this process send requests to a gateway.
+//! A process-wide table that tells a gateway on whose behalf a ledger client in the same process sends its requests.
 //!
-//! TigerBeetle's protocol has no field for a caller's name. The HTTP API sends payments to other
-//! regions through its own node's gateway, so it leaves the name here under the random id of its
-//! session, which no other process knows.
+//! TigerBeetle's protocol has no field for a caller's name. The HTTP API sends payments to other regions through its
+//! own node's gateway, so it stores the caller's name in this table. The key is the session's random client id, which
+//! no other process knows.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ fn callers() -> MutexGuard<'static, BTreeMap<u128, Caller>> {
     CALLERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A session's entry, which is removed when this value is dropped.
+/// A guard for a session's entry in the table. Dropping the guard removes the entry.
 #[derive(Debug)]
 pub(crate) struct Delegation(u128);
 

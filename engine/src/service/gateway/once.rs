@@ -19,7 +19,7 @@ pub const CREATE_ACCOUNTS_TOLD: u8 = once(CREATE_ACCOUNTS).expect("it has a row"
 /// The exactly-once operations with which a ledger's sessions are configured.
 pub const LEDGER_ONCE: &[Once] = COLLECTED.0.split_at(COLLECTED.1).0;
 
-/// The operations by which a ledger's sessions claim the ids of transfers.
+/// The operation numbers with which a session claims transfer ids, so that other groups' writes can detect a conflict.
 pub(crate) static LEDGER_CLAIMS: Claims = Claims {
     claim: Once {
         operation: CLAIM_IDS,
@@ -32,7 +32,7 @@ pub(crate) static LEDGER_CLAIMS: Claims = Claims {
     setting: GET_UNIQUE_IDS,
 };
 
-/// An array that begins with the exactly-once operations, and their count. Building it checks at
+/// An array that begins with the exactly-once operations, and the number of those operations. Building it checks at
 /// compile time that no operation number has two meanings.
 const COLLECTED: ([Once; OPERATIONS.len()], usize) = {
     const fn reserve_number(taken: &mut [bool; 256], number: u8) {

@@ -43,12 +43,13 @@ pub(crate) use crate::service::gateway::route::join::{
 pub(crate) use crate::service::gateway::route::join::{join_duplicates, trim_filter};
 pub(crate) use crate::service::gateway::route::ledgers::{Chains, Ledgers};
 
-/// The status `linked_event_chain_open`, which refuses a chain that spans groups where that is not
-/// allowed, since no group can close such a chain. The chain's first event in another group gets this
-/// status, and its other events get `linked_event_failed`. The status has to be one of TigerBeetle's,
-/// because TigerBeetle's clients abort on unknown ones.
+/// The status for a chain that spans groups although it may not. It is `linked_event_chain_open`, since no single group
+/// sees the end of such a chain.
+///
+/// The chain's first event in another group gets this status, and its other events get `linked_event_failed`. The
+/// status has to be one of TigerBeetle's, because TigerBeetle's clients abort on unknown ones.
 pub(crate) const CHAIN_ACROSS_GROUPS: u32 = 2;
-/// Statuses from here on are Quorate's own, unknown to clients of the protocol.
+/// Statuses from this number on are Quorate's own, and are unknown to TigerBeetle's clients.
 const OURS: u32 = 1000;
 const RESULT_BYTES: usize = size_of::<CreateResult>();
 
@@ -79,8 +80,7 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
 
     fn seen(&self) -> Seen;
 
-    /// Returns the statuses that refuse a chain which would have to run as a cross-group transaction,
-    /// or `None` if the chain may run as one.
+    /// Returns the statuses with which a cross-group chain is refused, or `None` if the chain may run as a transaction.
     fn refusal(_events: &[Self], groups: &[u64]) -> Refusal {
         crossing::leaving(groups)
     }
@@ -123,8 +123,8 @@ impl Event for CreditLimit {
         }
     }
 
-    /// Only the later uses of an id count. These events are returned to the client unexecuted, so the first use must be
-    /// executed for the client to make progress.
+    /// Returns only the second and later uses of an id. Those events go back to the client unexecuted, so the first use
+    /// must be executed, or the client would make no progress.
     fn entangled(events: &[Self], groups: &[u64]) -> BTreeSet<usize> {
         let mut first = FxHashMap::default();
         let is_repetition =
@@ -195,8 +195,8 @@ pub(crate) struct Spread {
     /// The request's body, and the group of each of its events.
     body: Bytes,
     pub(crate) groups: Vec<u64>,
-    /// Further lists like `groups`, one for each later version of the directory of ledgers that moves
-    /// any event to another group.
+    /// One more list like `groups` for each later version of the directory of ledgers in which any of the events has
+    /// another group.
     pub(crate) later_groups: Vec<Vec<u64>>,
     pub(crate) corrections: Vec<Correction>,
 }
@@ -207,10 +207,11 @@ pub(crate) struct Spread {
 pub(crate) struct Correction {
     /// The event's index in the request.
     pub(crate) event: usize,
-    /// The status to replace. If the group has stored a different one in an earlier attempt, that one is kept.
+    /// The status to replace. If the group answers with a different status, which an earlier attempt has stored, that
+    /// status is kept.
     pub(crate) replaced: u32,
     pub(crate) status: u32,
-    /// The timestamp of the record that the event repeats, or 0.
+    /// The timestamp of the existing record with the event's id, or 0.
     pub(crate) existing: u64,
 }
 
@@ -243,7 +244,7 @@ enum Source {
     In(usize),
     /// The event was refused with this status during routing.
     Refused(u32),
-    /// The event's result is the next one of the chains that run as transactions.
+    /// The event's result is the next unused result of the chains that run as transactions.
     Crossing,
 }
 
@@ -339,7 +340,7 @@ macro_rules! split_write {
             }
         }
 
-        /// Returns the ledgers that the events of a write name, and none for any other operation.
+        /// Returns the ledgers that the events of a write name. The result is empty for any other operation.
         pub(crate) fn ledgers_of_write(operation: u8, events: &[u8]) -> Vec<u32> {
             match operation {
                 $($($($number | $once => ledgers_of::<split_write!(@element $body)>(events),)?)*)*
@@ -351,9 +352,10 @@ macro_rules! split_write {
 
 ledger::operation_table!(split_write);
 
-/// Splits transfers over groups and regions. `assigned` has the indexes and groups of the events
-/// whose ledgers do not determine their groups. `known` has the ledgers of pending transfers that were
-/// looked up. An event whose pending transfer was not found goes to the group of ledger 0.
+/// Splits transfers over groups and regions.
+///
+/// `assigned` has the index and the group of each event that is not routed by its ledger. `known` has the ledgers of
+/// pending transfers that were looked up. An event whose pending transfer was not found goes to the group of ledger 0.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,
@@ -395,7 +397,7 @@ fn spread<T: Event>(
     let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
     let mut of = ledgers.groups_of(events.iter().map(ledger));
     for (at, group) in assigned.iter().copied() {
-        // The pieces of a transfer's details go where it goes.
+        // The extra events that carry a transfer's details (its pieces) go to the same group as the transfer.
         let before = view::<Transfer>(batches.elements())[..at].iter().rev();
         of[at - before.take_while(|event| is_piece(event)).count()..=at].fill(group);
     }
@@ -457,7 +459,7 @@ fn split_chains<T: Event>(
                 || is_mixed
                 || spreading.crossed.binary_search(&only).is_ok();
             if goes_back_whole {
-                // A mixed batch goes back whole because its first event determines whether it is an import.
+                // Return a mixed batch to the client as a whole, because its first event says whether it is an import.
                 spreading.refuse(repeat_n(NOT_BEGUN, own.len()));
             } else if !is_remote(only) && !must_wait && groups.iter().all(|group| *group == only) {
                 spreading.take(only, batch, counts.len(), own);
@@ -479,8 +481,10 @@ fn split_chains<T: Event>(
     spreading
 }
 
-/// Returns whether so little of a batch precedes its chains over several groups that it is faster to run the whole
-/// batch as one transaction. The parts would take up to three more round trips. `of` has the group of each event.
+/// Returns whether it is faster to run the whole batch as one transaction, because few events precede its cross-group
+/// chains.
+///
+/// Sending those events as separate parts would take up to three more round trips. `of` has the group of each event.
 fn has_short_parts<T: Event>(events: &[T], of: &[u64]) -> bool {
     let (mut crossed, mut in_parts, mut transactions) = (Vec::new(), 0, 0);
     for groups in chains(events).map(|chain| &of[chain]) {
@@ -609,7 +613,7 @@ impl Spread {
         }
     }
 
-    /// Makes one answer of the parts' answers; `None` if they are not answers to these parts.
+    /// Joins the parts' answers into one reply. Returns `None` if the answers do not match these parts.
     #[must_use]
     pub(crate) fn join(&self, answers: &[Bytes]) -> Option<Bytes> {
         let joined = self.join_all(answers, &[])?;

@@ -1,7 +1,7 @@
 //! The event loop of a gateway's thread: reads connections that are ready, carries out the coordinator's
 //! actions, and sleeps until the next event.
 //!
-//! It has one poll, and without clients it sleeps until one connects.
+//! The loop waits on a single poller. Without clients, it sleeps until a client connects.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub(crate) const WAKER: Token = Token(usize::MAX - 1);
 /// number grows when nodes join.
 const CLIENTS: usize = 1 << 24;
 const EVENTS: usize = 1024;
-/// The polling interval while the listener fails, no receive buffer is free, or the map of regions is withheld. No
-/// event signals the end of these conditions.
+/// The polling interval while the listener fails, no receive buffer is free, or the map of regions has not been checked
+/// yet. No event signals the end of these conditions.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// Everything that one thread of the gateway owns.
@@ -56,7 +56,8 @@ pub(crate) struct EventLoop {
     busy_poll: BusyPoll,
     /// The handle for host name lookups, if any node is addressed by name.
     lookup: Option<Lookup>,
-    /// The remote regions, until the node has checked its first map. Meanwhile, clients wait in the listener's backlog.
+    /// Holds the remote regions until the node has checked its first map of regions. While this is `Some`, clients wait
+    /// in the listener's backlog.
     withheld: Option<RemoteRegions>,
 }
 
@@ -127,7 +128,7 @@ impl EventLoop {
             }
             let now = SystemClock.now();
             self.coordinator.wall_is(SystemClock.wall());
-            // The check may replace the map, so its end must be seen before the map is read.
+            // The check may replace the map of regions, so test whether the check has ended before reading the map.
             self.withheld.take_if(|remote| !remote.is_withheld());
             if let Some(remote) = self.coordinator.take_new_map() {
                 for upstream in self.upstreams.reach(remote.reception(), remote.ways()) {
@@ -147,9 +148,10 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Finishes the requests in progress while the node stops. The node's cores have ended, so the
-    /// requests are sent to the new leaders, and their answers are awaited for a short time. Otherwise
-    /// clients would wait for their own retry timers.
+    /// Finishes the requests in progress while the node stops.
+    ///
+    /// The node's cores have ended, so the requests are sent to the new leaders, and their answers are awaited for a
+    /// short time. Otherwise clients would wait for their own retry timers.
     fn drain(&mut self, events: &mut Events) {
         let mut now = SystemClock.now();
         let deadline = now.plus(limits::DRAIN_NS);

@@ -1,4 +1,5 @@
-//! Tells a core for how long the calls in a sub-request have waited, so that it can count each from its arrival.
+//! Tells a core how long the client calls behind a sub-request have waited, so that the core can measure each call's
+//! latency from its arrival.
 
 use machine::ids::Time;
 use net::request::RequestHead;
@@ -17,8 +18,8 @@ pub(crate) fn unwrap_once(operation: u8, body: &[u8]) -> Option<(&'static Once, 
     Some((once, &body[..body.len().saturating_sub(identity_bytes)]))
 }
 
-/// Returns the waits for a sub-request of a client's request, which has this operation and whose calls have
-/// arrived at these times. A sub-request that only prepares the request has none.
+/// Returns the waiting times to send with a sub-request, given the client request's operation and the arrival times of
+/// its calls. A sub-request that only prepares the request gets no waiting times.
 pub(crate) fn of_calls(
     head: &RequestHead,
     body: &[u8],

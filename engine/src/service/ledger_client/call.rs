@@ -17,12 +17,13 @@ use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::ledger_client::LedgerClientError;
 use crate::service::ledger_client::slot::{Filled, Pending, Slot};
 
-/// A call that has waited long, as for a failed site, pauses for this fraction of its wait so far, up to a maximum.
+/// A call that has already waited long, for example for a failed site, backs off for `1 / LONG_WAIT_SHARE` of its wait
+/// so far, up to a maximum.
 const LONG_WAIT_SHARE: u64 = 16;
 const LONG_PAUSE_NS_MAX: u64 = 2_000_000_000;
 
-/// A call's operation and the id of its first event. This key finds the call that a new one may repeat,
-/// without hashing all events.
+/// A call's operation and the id of its first event. A new call with the same key may be a repetition, so this key
+/// avoids hashing the events of every call.
 pub(super) type Key = (u8, u128);
 
 /// A call, with the slot that receives its result.
@@ -30,7 +31,7 @@ pub(super) type Key = (u8, u128);
 pub(super) struct QueuedCall {
     pub(super) operation: u8,
     pub(super) caller: Option<Caller>,
-    /// The time from which the call counts in the latencies, unless a core has counted it already.
+    /// The time from which the call's latency is measured, or `None` once a core has measured it.
     pub(super) arrived: Option<Time>,
     /// The value for the header field `latency`, which selects the groups whose rows a read
     /// returns.
@@ -38,23 +39,24 @@ pub(super) struct QueuedCall {
     /// The events that have no result yet, or the body of a read.
     pub(super) elements: Vec<u8>,
     pub(super) slot: Arc<Slot>,
-    /// The call's bytes in the queue, or `None` while the call is in a session's request.
+    /// The call's share of the queue's byte limit, or `None` while the call is in a session's request.
     pub(super) charge: Option<Charge>,
     /// The maximum number of calls in a request that contains this call.
     pub(super) calls_max: usize,
     /// The time before which the call is not sent again, if it is known to wait.
     pub(super) held_until: Option<Time>,
     pub(super) key: Key,
-    /// The hash of all its events, once that was needed.
+    /// The hash of all the call's events, computed on first use.
     fingerprint: Option<u128>,
-    /// True if repetitions of the call wait for its end.
+    /// True if the call is registered as an original, so that identical later calls wait until it ends.
     pub(super) is_original: bool,
-    /// The pause before the next attempt, and the sum of the earlier ones.
+    /// The pause before the next attempt. The next field is the sum of the earlier pauses.
     pause_ns: u64,
     paused_ns: u64,
     /// The results so far, if some events came back unexecuted.
     results: Vec<CreateResult>,
-    /// The number of pieces of each event, if the events may have details.
+    /// For each event, the number of extra events (pieces) that carry its details. Only set if the call may have
+    /// details.
     pub(super) piece_counts: Vec<u32>,
 }
 
@@ -62,9 +64,9 @@ pub(super) struct QueuedCall {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     Done(Vec<u8>),
-    /// Some events came back unexecuted, because they or others sent to the same group had to wait.
+    /// Some events came back unexecuted, because at least one event in their group's part had to wait.
     Withdrawn,
-    /// Only chains over several groups are left, and the events that must follow them.
+    /// Only cross-group chains, and the events that must follow those chains, remain to be executed.
     HasChains,
 }
 
@@ -167,8 +169,8 @@ impl QueuedCall {
         }
     }
 
-    /// Delivers the call's result. `Refused` promises that nothing was executed, so it is replaced
-    /// by `Forgotten` (outcome unknown) if some events already were.
+    /// Delivers the call's result. `Refused` promises that nothing was executed, so it is replaced by `Forgotten`
+    /// (outcome unknown) if some events were executed.
     pub(super) fn end(mut self, result: Result<Vec<u8>, LedgerClientError>) -> Filled {
         self.charge = None;
         let result = result.map(|bytes| match <[CreateResult]>::ref_from_bytes(&bytes) {

@@ -34,7 +34,7 @@ pub enum DemandError {
         /// The ids of the nodes.
         nodes: Vec<u32>,
     },
-    /// Each group lives on only this many of the nodes, and may move to others.
+    /// Each group lives on only this many of the nodes, and may move to other nodes.
     #[error(
         "each group is on only {0} of the nodes, and may move to others; demand at most {0} copies, and no particular node"
     )]
@@ -42,13 +42,13 @@ pub enum DemandError {
     /// The client uses gateways, which do not support these options.
     #[error("gateways support no freshness or durability options: connect to the nodes")]
     Gateways,
-    /// The operating system refuses a thread or a poll.
+    /// The operating system could not create a thread or a poller.
     #[error("the client's thread cannot be started")]
     Thread(#[source] std::io::Error),
 }
 
 impl DemandError {
-    /// Checks a durability against the number of nodes that have each group, if that is fewer than all.
+    /// Checks that a durability is possible in a cluster that keeps each group on only some of its nodes.
     pub fn check_copies(durability: Durability, copies: Option<u8>) -> Result<(), Self> {
         match (durability, copies) {
             (_, None) => Ok(()),
@@ -121,8 +121,8 @@ impl LedgerClient {
     /// Writes wait while a node that they need is down. They fail once the group's members cannot make those copies
     /// at all, as after the removal of a node.
     ///
-    /// It blocks while it queries the cluster for its present nodes. If none answers within ten seconds,
-    /// it judges the durability by the nodes that this client knew when it was created.
+    /// This method blocks while it asks the cluster for the current nodes. If no node answers within ten seconds, it
+    /// checks the durability against the nodes that this client knew when it was created.
     ///
     /// # Errors
     /// Returns `Impossible`, `FewerCopies`, `Gateways` or `Thread`.

@@ -4,8 +4,8 @@
 //! Each node is tried once. After that, the node with the shortest round trip is used for as long
 //! as it answers.
 //!
-//! A write ends as soon as a leader says that its copies are impossible. It counts as refused only if no earlier try
-//! can have been executed.
+//! A write fails as soon as a leader reports that the requested copies cannot be made. The write counts as refused only
+//! if no earlier try can have been executed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,23 +36,23 @@ pub(super) struct Demands {
     nodes: BTreeMap<usize, Node>,
     /// The node index of each read in flight, by sub-request id.
     reads_in_flight: BTreeMap<u64, usize>,
-    /// The clients whose current request has obtained a closed timestamp, which is the groups' promise
-    /// to assign only later ones. The request's reads go to the leaders, because they must see
-    /// everything up to that timestamp.
+    /// The clients whose current request has obtained a closed timestamp, after which the groups assign only later
+    /// timestamps.
+    ///
+    /// Such a request reads from the leaders, because it must see everything up to that timestamp.
     closing: BTreeSet<u128>,
     /// The time at which a node last redirected a read of a group to the leader, by group and node
     /// index. Such a node usually has no copy of the group.
     redirected_at: BTreeMap<(u64, usize), Time>,
     /// The id of each group's last redirected read, whose next try goes to the leader.
     redirected: BTreeMap<u64, u64>,
-    /// The number of tries of each write that may have been executed, by sub-request id.
+    /// For each write, by sub-request id, the number of its tries that may have been executed.
     open_tries: BTreeMap<u64, u32>,
-    /// What is known about writes whose demanded copies a leader has reported as impossible, since the client was last
-    /// idle.
+    /// Set if a leader has reported, since the client was last idle, that a write's requested copies cannot be made.
     impossible: Option<Impossible>,
 }
 
-/// Whether a write whose demanded copies cannot be made may have been executed.
+/// A write's requested copies cannot be made. The variants say whether the write may have been executed anyway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Impossible {
     NotExecuted,
@@ -178,8 +178,10 @@ impl Demands {
         }
     }
 
-    /// Corrects the reason for which the coordinator has ended a request, if the cause may be that its demanded copies
-    /// cannot be made. `is_untouched` says that the request is known not to have been executed.
+    /// Corrects the reason for which the coordinator has ended a request, if the real cause may be that the requested
+    /// copies cannot be made.
+    ///
+    /// `is_untouched` says that the request is known not to have been executed.
     pub(super) fn correct(&self, reason: &mut Reason, is_untouched: &mut bool) {
         match self.impossible {
             Some(Impossible::MaybeExecuted) if *reason == Reason::InvalidOperation => {

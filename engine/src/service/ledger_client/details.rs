@@ -21,8 +21,10 @@ use ring::hmac;
 use crate::service::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, Pending};
 
-/// Returns the secret from which the encryption key of an account's attachment is derived. Nobody can guess it, but it
-/// is the same when this process repeats a call, so that the repetition is recognized.
+/// Returns the secret from which the encryption key of an account's attachment is derived.
+///
+/// The secret is unpredictable. A repeated call in the same process gets the same secret, so that the repetition is
+/// recognized.
 fn secret(account: u128, attachment: &[u8]) -> [u8; 16] {
     static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
         hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new())
@@ -37,8 +39,10 @@ fn secret(account: u128, attachment: &[u8]) -> [u8; 16] {
 
 impl LedgerClient {
     /// Creates transfers with their details, and returns a result for each, in order. A result may have a
-    /// [`detail_status`](CreateResult::detail_status). Against the limit of a call, every 100 bytes of an
-    /// attachment count as one more event, and so do the other details together.
+    /// [`detail_status`](CreateResult::detail_status).
+    ///
+    /// Details count towards the limit on a call's events. Every 100 bytes of an attachment count as one event, and a
+    /// transfer's other details together count as one more.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -69,8 +73,8 @@ impl LedgerClient {
         self.submit_events(CREATE_ACCOUNTS, events)
     }
 
-    /// Replaces the attachment of an account in this ledger. An empty one erases it. The result has a
-    /// [`put_status`](CreateResult::put_status).
+    /// Replaces the attachment of an account in this ledger. An empty `attachment` erases the current one. The result
+    /// has a [`put_status`](CreateResult::put_status).
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -116,8 +120,9 @@ impl LedgerClient {
 
     /// Acts as [`Self::define_ledger`], but also corrects the currency of a ledger that has no accounts.
     ///
-    /// The ledger's own group checks that and makes the correction in one step, and reads show it from then on. Group 0
-    /// then gets a copy, with which it compares later definitions. After an error, repeat the call.
+    /// The group that holds the ledger checks that it has no accounts, and makes the correction in the same step. Reads
+    /// show the new currency from then on. Group 0 then gets a copy of the correction, against which it validates later
+    /// definitions. After an error, repeat the call.
     ///
     /// # Errors
     /// Fails if one of its requests does.
@@ -142,7 +147,7 @@ impl LedgerClient {
         let result = self.change_state(definition.ledger, correction)?.await?[0];
         let is_corrected = match result.put_status() {
             Some(PutStatus::Created | PutStatus::Exists) => true,
-            // Group 0 has the copy of a correction that was never made.
+            // Group 0 has recorded a currency correction that the ledger's own group never made.
             Some(PutStatus::CurrencyMustNotChange) if is_in_force => true,
             // Below format level 7, group 0 alone decides.
             Some(PutStatus::MalformedDetails) => false,
@@ -177,7 +182,7 @@ impl LedgerClient {
         self.change_state(ledger, StateChange::Close(through))
     }
 
-    /// Reopens a ledger's books from a time on, unless the closed period is no longer the one that was `seen`. The
+    /// Reopens a ledger's books from a given time on, but only if the closed period is still the one in `seen`. The
     /// result has a [`put_status`](CreateResult::put_status).
     ///
     /// # Errors
@@ -208,8 +213,8 @@ impl LedgerClient {
         })
     }
 
-    /// Reads the details of transfers, with the balances that each has left and the state of each hold. Only
-    /// `id` and `ledger` are used, and the ledger 0 matches any.
+    /// Reads the details of transfers, including the balances after each transfer and the state of each hold. Only the
+    /// fields `id` and `ledger` are used, and the ledger 0 matches any ledger.
     pub fn transfer_details(&self, transfers: &[Transfer]) -> PendingDetails<StoredDetails> {
         let key = |one: &Transfer| {
             DetailKey::new(Subject::Transfer, one.id.get(), one.ledger.get()).with_ending()
@@ -227,7 +232,8 @@ impl LedgerClient {
         }))
     }
 
-    /// Limits a read whose keys name no common ledger to the group of [`Self::reading_group_of`].
+    /// If a read's keys do not all name one ledger, limits the read to the group that [`Self::reading_group_of`] has
+    /// chosen.
     fn in_chosen_group<T>(&self, mut read: PendingDetails<T>) -> PendingDetails<T> {
         if read.client.read_option == 0 && self.read_option != WITH_DUPLICATES {
             read.client.read_option = self.read_option;
@@ -252,7 +258,7 @@ impl LedgerClient {
         read
     }
 
-    /// Looks up any keys, and converts what is found.
+    /// Looks up details under keys of any kind, and converts each result to a `T`.
     pub fn details<T>(
         &self,
         keys: impl IntoIterator<Item = DetailKey>,
@@ -312,7 +318,7 @@ impl<T> PendingDetails<T> {
         Ok(self.finish())
     }
 
-    /// Returns the request in flight, after sending the next one if there was none.
+    /// Returns the request in flight. If there is none, sends the next request first.
     fn send(&mut self) -> Result<Option<&mut Pending<DetailPart>>, LedgerClientError> {
         if self.sent.is_none()
             && let Some(keys) = self.lookup.next_request()

@@ -14,11 +14,12 @@
 //!   has to wait is alone in its request. That call is then *held*, and is retried from time to time.
 //! - A slow read request is abandoned as soon as it holds up another call. Each of its calls is then
 //!   sent again in a request without a session.
-//! - A write that was executed cannot leave its session. If its reply is long overdue, as when its group or a site
-//!   has failed, a new session takes the place of that *stalled* one. The new sessions do not stall too, because
-//!   writes to a silent group are parked, and a leader defers those that would wait for a site.
+//! - A write that was executed cannot leave its session. If its reply is long overdue, as when its group or a site has
+//!   failed, a new session takes the place of that *stalled* one. The new sessions do not stall as well, because the
+//!   client holds back further writes to an unresponsive group, and a leader answers "busy" to writes that would wait
+//!   for a failed site.
 //! - Callers that share the client take turns with their reads.
-//! - A repetition of a call that waits is sent only when that call has ended.
+//! - If a call repeats an earlier call that is still waiting, it is sent only after the earlier call has ended.
 //! - If no session can be registered, all queued calls fail at once.
 
 use std::collections::btree_map::Entry;
@@ -53,8 +54,8 @@ pub(super) const SESSIONS: usize = 4;
 /// The age at which a read counts as slow. Reads that need no object store rarely take as long.
 const SLOW_READ_NS: u64 = 250_000_000;
 
-/// The age at which a write's session counts as stalled, and the most such sessions. By then a leader knows of
-/// a failed site, and defers the writes that would wait for it.
+/// A session counts as stalled when its write is this old. By then a leader knows of a failed site, and defers the
+/// writes that would wait for it. The next constant limits the stalled sessions.
 const STALLED_NS: u64 = 2_000_000_000;
 const STALLED_MAX: usize = 2 * SESSIONS;
 
@@ -62,11 +63,11 @@ const STALLED_MAX: usize = 2 * SESSIONS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Way {
-    /// They go to a coordinator of the client's own.
+    /// Requests go through a coordinator inside the client.
     Direct,
     /// Like `Direct`, but all requests are follower reads, which need no session.
     OnlyReads,
-    /// They go to a gateway.
+    /// Requests go to a gateway.
     Gateway,
 }
 
@@ -106,15 +107,16 @@ pub struct Dispatcher {
     /// The calls that came back unexecuted even when sent alone, in the order of their next
     /// attempts.
     held: VecDeque<QueuedCall>,
-    /// The [`SESSIONS`] sessions in use, and then the stalled ones, which are dropped when they are answered.
+    /// The [`SESSIONS`] sessions in use, followed by the stalled sessions. A stalled session is dropped once its
+    /// request is answered.
     sessions: Vec<Session>,
     sessionless: Sessionless,
-    /// The fingerprint and the caller of each call that waits, and its repetitions.
+    /// For each waiting call: the hash of its events, its caller, and the identical calls that wait behind it.
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
     pub(super) silent_groups: SilentGroups,
     /// The caller of the last request that was made from the queue.
     last_caller: Option<Caller>,
-    /// The last client id that was used. Each session and each request without one gets its own.
+    /// The last client id that was used. Each session gets a new client id, and so does each request without a session.
     identity: u128,
     /// The number of calls that have got their results since [`Self::take_answered`].
     answered: usize,
@@ -124,7 +126,7 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Creates a dispatcher whose client ids follow a random `identity`.
+    /// Creates a dispatcher whose client ids count up from the random number `identity`.
     #[must_use]
     pub fn new(identity: u128, way: Way) -> Self {
         let mut dispatcher = Self {
@@ -156,7 +158,7 @@ impl Dispatcher {
         }
     }
 
-    /// Takes a call with these events or this filter, and returns the bytes of its future results.
+    /// Queues a call with these events or this filter. Returns a future for the bytes of its results.
     pub fn call(&mut self, operation: u8, elements: Vec<u8>) -> Pending<u8> {
         let (call, pending) = QueuedCall::new(operation, elements);
         self.take(call);
@@ -168,7 +170,7 @@ impl Dispatcher {
         self.queue.extend(call);
     }
 
-    /// Parks a call that repeats a waiting one until that one ends. Returns the call if it is no repetition.
+    /// If `call` repeats a call that is still waiting, parks it until that earlier call ends. Otherwise returns `call`.
     fn join_original(&mut self, mut call: QueuedCall) -> Option<QueuedCall> {
         if let Some((fingerprint, caller, repetitions)) = self.originals.get_mut(&call.key)
             && !call.is_original
@@ -219,7 +221,7 @@ impl Dispatcher {
         (self.sessions.iter()).any(|session| session.sent_at.is_none())
     }
 
-    /// Returns for how long the calls in a sub-request of a request in flight have waited.
+    /// Returns how long the calls behind a sub-request have waited.
     pub(super) fn waits_of(&self, head: &RequestHead, body: &[u8]) -> Waits {
         let calls = match self.sessions.iter().find(|one| one.client == head.client) {
             Some(session) => &session.calls[..],
@@ -250,8 +252,8 @@ impl Dispatcher {
             .min()
     }
 
-    /// Returns the time at which the next call in `held` is retried. Returns `None` while one is
-    /// being retried, so that these calls occupy at most one session.
+    /// Returns the time at which the next call in `held` is retried. Returns `None` while a held call is being retried,
+    /// so that held calls occupy at most one session.
     fn next_held_until(&self) -> Option<Time> {
         let until = self.held.front()?.held_until;
         let mut sent = self.sessions[..SESSIONS]
@@ -419,7 +421,7 @@ impl Dispatcher {
         let Some(results) = results.filter(|results| results.len() == calls.len()) else {
             return self.fail(calls, || LedgerClientError::Forgotten);
         };
-        // The callers are woken together, when all have their results.
+        // Wake the callers together, after all results have been stored.
         let (mut withdrawn, mut filled) = (Vec::new(), Vec::with_capacity(calls.len()));
         for (mut call, rows) in calls.into_iter().zip(results.iter()) {
             match call.answer(rows) {
@@ -482,7 +484,7 @@ impl Dispatcher {
         }
     }
 
-    /// Fails the calls that are in no request.
+    /// Fails the calls that are not part of a request in flight.
     pub(super) fn fail_queued(&mut self, error: impl Fn() -> LedgerClientError) {
         self.queue.append(&mut self.silent_groups.parked);
         while let Some(call) = self.held.pop_front().or_else(|| self.queue.pop_front()) {
@@ -503,8 +505,8 @@ impl Dispatcher {
         self.silent_groups.release(&mut self.queue);
     }
 
-    /// Drops the reads and the repetitions that nobody waits for, and takes slow reads out of their
-    /// sessions. Returns the client ids whose requests the caller must cancel.
+    /// Drops the reads and the repeated calls whose callers have stopped waiting, and takes slow reads out of their
+    /// sessions. Returns the client ids of the requests that the worker must cancel.
     pub(super) fn sweep(&mut self, now: Time) -> Vec<u128> {
         let is_needless = |call: &QueuedCall| call.is_abandoned() && !call.writes();
         self.queue.retain(|call| !is_needless(call));

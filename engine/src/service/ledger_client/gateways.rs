@@ -125,7 +125,7 @@ impl Gateways {
         self.open.remove(&client);
     }
 
-    /// Reads and writes what it can, and returns the answers.
+    /// Reads and writes as much as possible without blocking, and returns the answers.
     ///
     /// # Errors
     /// Returns the last error if every gateway was tried and none has ever answered.

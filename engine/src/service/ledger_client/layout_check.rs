@@ -1,7 +1,7 @@
 //! Learns the number of groups for a client whose caller has supplied the layout.
 //!
-//! That number decides which group has a ledger. With a wrong one, the client would book transfers in
-//! groups where no other client looks for them, and a repetition by another client would be booked again.
+//! That number decides which group has a ledger. With a wrong number, the client would book transfers in groups where
+//! no other client looks for them, and a repetition by another client would be booked again.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub(super) struct LayoutCheck {
 }
 
 impl LayoutCheck {
-    /// How often the worker looks for an answer. The answer arrives on another thread, which does not wake it.
+    /// The interval at which the worker polls for the answer. The answer arrives on another thread, which does not wake
+    /// the worker.
     pub(super) const PAUSE: Duration = Duration::from_millis(2);
 
     pub(super) const fn new(layout: Layout) -> Self {

@@ -1,7 +1,7 @@
 //! A ledger client's worker that runs in the event loop of its callers, within a server.
 //!
-//! A call to a group that this node leads then wakes only the group's core, and passes through no
-//! socket. Other nodes are reached over TCP, and so is this one while it restarts.
+//! A call to a group that this node leads then wakes only the group's core, and passes through no socket. Other nodes
+//! are reached over TCP, and so is the local node while it restarts.
 
 use std::ops::ControlFlow;
 use std::os::fd::{AsRawFd, RawFd};
@@ -54,9 +54,8 @@ impl PolledWorker {
     /// Takes answers and sends calls, without blocking. `is_readable` says whether the worker's descriptor
     /// has become readable since the last turn began.
     ///
-    /// Returns the time after which the next turn is due, if any. It is due earlier if the descriptor
-    /// becomes readable, or if the function that wakes the worker is called. Returns `Break` once the
-    /// client is gone.
+    /// Returns the time after which the next turn is due, if any. A turn is due earlier if the descriptor becomes
+    /// readable, or if the worker's `wake` function is called. Returns `Break` once the client is gone.
     pub fn turn(&mut self, is_readable: bool) -> ControlFlow<(), Option<Duration>> {
         if self.work.is_stopped() || self.take_events(is_readable).is_err() {
             return ControlFlow::Break(());
@@ -82,8 +81,8 @@ impl PolledWorker {
         Ok(())
     }
 
-    /// Takes the answers of this node's cores, gives their channels up when one of them ends, and opens
-    /// those of the restarted node.
+    /// Takes the answers of this node's cores. If one of the cores has ended, drops the channels to all of them, and
+    /// opens new channels once the node has restarted.
     fn follow_local_cores(&mut self, now: Time) {
         let work = &mut self.work;
         let has_ended = work.upstreams.channels().any(GatewayChannel::is_closed);
@@ -106,8 +105,8 @@ impl PolledWorker {
     }
 }
 
-/// The descriptor is readable when a connection has an event. It stays open and the same until the
-/// worker is dropped.
+/// The descriptor is readable when a connection has an event. It stays open, and does not change, until the worker is
+/// dropped.
 impl AsRawFd for PolledWorker {
     fn as_raw_fd(&self) -> RawFd {
         self.work.poll.as_raw_fd()
@@ -201,7 +200,7 @@ mod tests {
         node.stop().unwrap();
         assert!(worker.turn(false).is_continue());
         assert_eq!(worker.work.upstreams.channels().count(), 0);
-        // This call waits at the silent address until the worker finds the new channels.
+        // This call waits for the unresponsive address until the worker finds the channels to the restarted node.
         let waiting = client.lookup_accounts(&[1]).unwrap();
         assert!(worker.turn(false).is_continue());
         let _node = start(folder.path(), &local_cores);

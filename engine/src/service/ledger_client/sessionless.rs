@@ -1,8 +1,8 @@
 //! The requests without a session. Each carries one slow read, or one call's cross-group chains.
 //!
-//! A window limits the bytes in flight, so that a client cannot flood the groups with open
-//! transactions. A request counts against the window only for a short time after it was sent, so
-//! one that waits long blocks no other.
+//! A window limits the bytes in flight, so that a client cannot flood the groups with open transactions. A request
+//! counts against the window only for a short time after it was sent, so a request that waits long does not block the
+//! others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +15,7 @@ use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
 use crate::service::ledger_client::call::QueuedCall;
 use crate::service::ledger_client::dispatcher::{Outgoing, SESSIONS, body_of};
 
-/// The age up to which a request counts against the window, and the bytes of that window.
+/// A request counts against the window until it is this old. The next constant is the window's size in bytes.
 const YOUNG_NS: u64 = 250_000_000;
 const WINDOW_BYTES: usize = SESSIONS * MESSAGE_BYTES_MAX;
 
@@ -107,7 +107,7 @@ impl Sessionless {
         }
     }
 
-    /// Returns the call of a request that has ended.
+    /// Removes a request that has ended, and returns its call.
     pub(super) fn take(&mut self, client: u128) -> Option<QueuedCall> {
         let (sent_at, call) = self.sent.remove(&client)?;
         self.bytes -= weight(&call);
@@ -118,7 +118,8 @@ impl Sessionless {
         Some(call)
     }
 
-    /// Drops the calls that are needless, and returns the client ids of those that were in flight.
+    /// Drops the calls for which `is_needless` is true. Returns the client ids of the dropped calls that were in
+    /// flight.
     pub(super) fn drop_if(&mut self, is_needless: impl Fn(&QueuedCall) -> bool) -> Vec<u128> {
         self.unsent.retain(|call| !is_needless(call));
         let sent = self.sent.iter().filter(|(_, (_, call))| is_needless(call));

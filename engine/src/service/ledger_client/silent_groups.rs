@@ -1,4 +1,4 @@
-//! Keeps the writes for a group that does not answer out of the sessions.
+//! Holds back writes to an unresponsive group, so that they do not occupy the client's sessions.
 //!
 //! A write cannot leave its session, so a few writes to a stopped group would take all sessions. When a write
 //! is overdue, each of its groups therefore gets a *probe*, which is a read without a session. Until the probe is
@@ -35,7 +35,8 @@ pub(super) struct SilentGroups {
 }
 
 impl SilentGroups {
-    /// Returns the groups that must reply to a call. Each maps to a ledger whose requests are routed to it.
+    /// Returns the groups that must reply to a call. Each group maps to one of its ledgers, through which a probe can
+    /// be routed to that group.
     fn needed_by(&self, call: &QueuedCall) -> BTreeMap<Needed, u32> {
         let Some(directory) = &self.directory else {
             return BTreeMap::new();
@@ -68,7 +69,7 @@ impl SilentGroups {
         calls
     }
 
-    /// Parks the calls of a queue that need a group whose probe is unanswered.
+    /// Removes from a queue, and parks, the calls that need a group that has not answered its probe.
     pub(super) fn park(&mut self, queue: &mut VecDeque<QueuedCall>) {
         if self.probes.is_empty() {
             return;

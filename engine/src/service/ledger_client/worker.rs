@@ -42,7 +42,8 @@ pub(super) const EVENTS: usize = 256;
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The maximum number of calls that share a wake-up signal, and the maximum size of each such call.
-/// Every reply wakes all their callers, so the calls should fit into one request.
+///
+/// A reply to any of these calls wakes all their callers, so the calls should fit into one request.
 const SHARING_CALLS_MAX: usize = 64;
 const SHARING_BYTES_MAX: usize = 4 << 10;
 
@@ -101,7 +102,7 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Returns the handle to a worker that gets a turn after each call of `wake`.
+    /// Returns a handle to a polled worker. The worker gets a turn after each call of `wake`.
     pub(super) fn of(work: &Work, wake: Wake) -> Self {
         Self {
             handle: Handle::new(Arc::clone(&work.queue), wake),
@@ -134,7 +135,7 @@ impl Worker {
             return Err(LedgerClientError::Busy);
         }
         call.charge = Some(self.handle.queue.charge(call.elements.len()));
-        // The callers of a polled worker are tasks, which need no signal.
+        // A polled worker's callers are async tasks, which need no signal for waking a blocked thread.
         if self.handle.has_thread()
             && let Some(previous) = queue.calls.last()
             && previous.is_like(&call)
@@ -155,7 +156,7 @@ fn close(calls: Vec<QueuedCall>) {
     }
 }
 
-/// Returns the connection under which the coordinator knows one of the client's sessions.
+/// Returns the pseudo connection id that the coordinator uses for one of the client's sessions.
 const fn connection(session: usize) -> ClientConnectionId {
     ClientConnectionId {
         place: session as u32,
@@ -270,7 +271,7 @@ impl Work {
         while let Some(outgoing) = self.dispatcher.next_request(now) {
             self.request(outgoing, now);
         }
-        // This follows the new requests, because the members are queried only while one is in flight.
+        // Do this after the new requests are sent, because the members are queried only while a request is in flight.
         if !matches!(self.route, Route::Gateways(_)) {
             self.follow_nodes(now);
         }
@@ -279,7 +280,7 @@ impl Work {
         self.exchange(now);
     }
 
-    /// Returns whether the number of groups is known, and queries it if calls wait for it.
+    /// Returns whether the number of groups is known. If it is not, and calls are waiting, asks the nodes for it.
     fn check_layout(&mut self, now: Time) -> bool {
         if let Some(check) = &mut self.layout_check
             && self.dispatcher.next_due().is_some()
@@ -355,7 +356,7 @@ impl Work {
         }
     }
 
-    /// Sends to the gateway and takes its answers, if one is used.
+    /// If the client uses a gateway, sends the requests to it and takes its answers.
     fn exchange(&mut self, now: Time) {
         let Route::Gateways(gateways) = &mut self.route else {
             return;
@@ -373,7 +374,7 @@ impl Work {
         }
     }
 
-    /// Returns how long the worker may sleep. A new call wakes it only if a session is free.
+    /// Returns how long the worker may sleep. A new call wakes the worker only if a session is free.
     pub(super) fn prepare_sleep(&self) -> Option<Duration> {
         if self.dispatcher.has_idle_session() {
             let mut queue = self.queue.lock();
@@ -464,7 +465,7 @@ impl Work {
         self.act(now);
     }
 
-    /// Gives new node addresses to the upstreams, and new numbers of cores to the coordinator.
+    /// Passes new node addresses to the connections, and the nodes' numbers of cores to the coordinator.
     fn share_news_of_nodes(&mut self, now: Time) {
         let found = self.coordinator.take_found();
         if let Route::Demanding(demands) = &mut self.route {
@@ -481,7 +482,7 @@ impl Work {
         }
     }
 
-    /// Gives a message of the coordinator to the dispatcher.
+    /// Passes a reply or an eviction from the coordinator to the dispatcher.
     fn tell(&mut self, mut message: Message, body: &[u8], now: Time) {
         let mut is_untouched = false;
         match &mut message {

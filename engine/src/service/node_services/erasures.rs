@@ -1,7 +1,8 @@
-//! The thread that removes the keys of erased attachments from a node's files which do not belong to the erasing group.
+//! The thread that removes the keys of erased attachments from those of a node's files that the erasing group does not
+//! own.
 //!
-//! - The archived log of a group has the keys of accounts that a split has moved to another group, which may be on
-//!   other nodes. The group purges its files when it learns of their erasures.
+//! - After a split, the old group's archived log still has the keys of the moved accounts. The new group may be on
+//!   other nodes. The old group purges its files when it learns that such an account's attachment was erased.
 //! - Files that a repair has set aside may be damaged, and no redaction could rewrite them. So they are deleted, once
 //!   the operator has had time to examine them.
 
@@ -54,7 +55,7 @@ impl ErasureWatch {
         })
     }
 
-    /// `newest` has the time of each group's newest erasure that was read.
+    /// Runs one round. `newest` has, for each group, the time of the newest erasure that has been read so far.
     fn round(&mut self, newest: &mut BTreeMap<u64, u64>) {
         // `set-aside` may be a link to a disk that is not mounted.
         let now = SystemClock.wall() / 1_000_000_000;
@@ -70,7 +71,7 @@ impl ErasureWatch {
         let first = u64::from(expired.is_empty()) * founding_groups;
         for group in first..published.groups() {
             let known = newest.entry(group).or_default();
-            // Of a founding group, only the time of its newest erasure is needed.
+            // For a group that no split has created, only the time of the newest erasure is needed.
             let after = if group < founding_groups {
                 u64::MAX
             } else {

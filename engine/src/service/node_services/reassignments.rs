@@ -1,7 +1,7 @@
 //! The procedure that watches the directory (the assignment of ledgers to groups), and carries out each
 //! reassignment of ledgers that group 0 has accepted.
 //!
-//! Every node runs it, and all steps are idempotent. So a split is completed whichever process fails.
+//! Every node runs it, and all steps are idempotent. A split therefore completes even if any one process fails.
 
 use std::collections::BTreeSet;
 
@@ -18,13 +18,13 @@ use crate::service::background::Calls;
 /// The pause between two reads of the directory.
 const EVERY_NS: u64 = 500_000_000;
 
-/// The pause before a step is repeated. It is short, because payments wait.
+/// The pause before a step is retried. It is short, because payments are blocked meanwhile.
 const RETRY_NS: u64 = 10_000_000;
 
 /// The number of times that a step is tried before the directory is read again.
 const TRIES: u64 = 50;
 
-/// The reason why a group does not release ledgers. None of them ends by itself.
+/// The reason why a group refuses to release ledgers. None of these reasons goes away by waiting.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 enum Refusal {
     #[error("one of the ledgers has accounts")]
@@ -35,14 +35,16 @@ enum Refusal {
     HasBooked(u32),
 }
 
-/// The lost reassignments that cannot be repeated, each as its version, its new group and its ledgers.
+/// The reassignments that were lost with some data and cannot be repeated. Each has its directory version, its new
+/// group and its ledgers.
 type Refused = BTreeSet<(u32, u64, Vec<u32>)>;
 
 /// The *donors* that this process has yet to notify. A donor is a group that gives half of its timestamps to a new
 /// group.
 ///
-/// A split tells its donor itself. But a split below format level 7 has not, and a donor may forget the step when an
-/// operator accepts a loss, for which a node is restarted. So each process repeats the step once.
+/// A split normally notifies its donor. But splits below format level 7 did not, and a donor may forget the
+/// notification when an operator accepts a data loss. Accepting a loss restarts a node, so each process notifies all
+/// donors once after its start.
 #[derive(Default)]
 struct UntoldDonors {
     /// The number of groups in the directory from which `untold` was last filled.
@@ -51,7 +53,7 @@ struct UntoldDonors {
 }
 
 impl UntoldDonors {
-    /// Notifies one donor. They are taken in rotation, so that a group without a leader delays no other.
+    /// Notifies one donor. The donors take turns, so that a donor without a leader does not delay the others.
     async fn tell_one(&mut self, calls: &Calls, published: &Directory, round: u64) -> Option<()> {
         let known = std::mem::replace(&mut self.groups, published.groups());
         if known < self.groups {
@@ -65,7 +67,7 @@ impl UntoldDonors {
     }
 }
 
-/// `has_store` says whether the node has an object store.
+/// Runs the service. `has_store` says whether the node has an object store.
 pub(super) async fn carry_out(calls: Calls, has_store: bool) {
     let (mut refused, mut donors) = (Refused::new(), UntoldDonors::default());
     for round in 0..=u64::MAX {
@@ -103,8 +105,9 @@ fn group_to_check(round: u64, groups: u64, cores: u16) -> u64 {
 /// Repeats a step of a reassignment that group 0 or `group` has forgotten because an operator has
 /// accepted a loss of data.
 ///
-/// A group refuses to repeat a split if it has lost files that the store keeps for both groups. Without a store
-/// there is no backup to restore instead, and the two groups stop sharing the lost files.
+/// A group refuses to repeat a split if it has lost files that it shares with the other group in the object store. The
+/// operator must then restore a backup. Without a store there is no backup, so the split is repeated, and the two
+/// groups stop sharing the lost files.
 async fn repair(
     calls: &Calls,
     published: &Directory,
@@ -174,8 +177,8 @@ async fn read(calls: &Calls, group: u64) -> Option<Listing> {
     Listing::decode(&calls.request(group, GET_DIRECTORY, Vec::new()).await.ok()?)
 }
 
-/// Carries out a version that group 0 has accepted, or withdraws it. Returns `None` if a step must be
-/// tried again.
+/// Carries out the reassignment in a directory version that group 0 has accepted, or withdraws that version. Returns
+/// `None` if a step must be tried again.
 async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refusal>> {
     let last = proposed.reassignments().last()?;
     let donor = proposed.lane_donors().remove(&last.to);
@@ -197,8 +200,8 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refu
     };
     let last = released.reassignments().last()?;
     if last.is_split {
-        // The former group drops the moved accounts, with the keys of their attachments, at its next write. Repeating
-        // the step is such a write, so a quiet group does not keep them.
+        // The old group drops the moved accounts and their attachments' keys only at its next write. Repeat the release
+        // as such a write, so that an idle group does not keep them.
         take(calls, last.from, Step::Release, proposed).await?;
     }
     let (_, adopted) = take(calls, last.to, Step::Adopt, &released).await?;
@@ -207,7 +210,7 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refu
     Some(Ok(()))
 }
 
-/// Asks a group to give up half of its timestamps, and returns the directory with the time at which it has done so.
+/// Asks a group to give up half of its timestamps, and returns the directory, which then records the time of that step.
 /// Returns `None` if the step must be tried again.
 async fn narrow_lane(
     calls: &Calls,
@@ -219,7 +222,7 @@ async fn narrow_lane(
     Ok(reply.and_then(|(status, dated)| (status == StepStatus::Done).then_some(dated)))
 }
 
-/// Has the former group release the ledgers, and returns the version as that group has recorded it.
+/// Asks the old group to release the ledgers, and returns the directory version as that group has recorded it.
 async fn release(calls: &Calls, next: &Directory) -> Option<Result<Directory, Refusal>> {
     let last = next.reassignments().last()?;
     Some(match take(calls, last.from, Step::Release, next).await? {
@@ -229,8 +232,10 @@ async fn release(calls: &Calls, next: &Directory) -> Option<Result<Directory, Re
     })
 }
 
-/// Returns a ledger of a lost split in which the former group has booked since, if the new group still has
-/// its state. Repeating the split would hide those bookings. The outer `None` means that a read has failed.
+/// After a split was lost, returns a moved ledger in which the old group has booked transfers since, provided that the
+/// new group still has its state.
+///
+/// Repeating the split would hide those bookings. The outer `None` means that a read has failed.
 async fn ledger_with_later_bookings(calls: &Calls, next: &Directory) -> Option<Option<u32>> {
     let last = next.reassignments().last()?;
     let child = match last.is_split {

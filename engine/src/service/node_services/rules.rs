@@ -1,5 +1,5 @@
-//! The procedure that carries the newest version of the rules from group 0 to the other groups,
-//! and back to a group 0 that has lost it.
+//! The procedure that copies the newest version of the rules from group 0 to the other groups. If group 0 has lost that
+//! version, the procedure copies it back.
 
 use ledger::instruction::operation::{GET_RULES, PUT_RULES};
 use ledger::regime::RulesState;
@@ -35,8 +35,10 @@ pub(super) async fn carry_versions(calls: Calls) {
     }
 }
 
-/// Gives group 0 its next version of the rules if `group` has that version already, which happens only after an
-/// accepted loss. An operator could otherwise install different rules under the same number.
+/// If `group` has a newer version of the rules than group 0, copies the next version back to group 0.
+///
+/// That happens only after an accepted data loss. Without the copy, an operator could install different rules under the
+/// same version number.
 async fn carry_back(calls: &Calls, group: u64) -> Option<()> {
     let newest = |reply: &[u8]| Some(RulesState::read_from_prefix(reply).ok()?.0.newest.get());
     let get = |version: u64| version.to_le_bytes().to_vec();

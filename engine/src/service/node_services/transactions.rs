@@ -24,10 +24,11 @@ use crate::service::background::Calls;
 /// The pause between two rounds.
 const EVERY_NS: u64 = 500_000_000;
 
-/// The number of one group's requests that are in flight.
+/// The maximum number of requests in flight for one group.
 const REQUESTS_AT_ONCE: usize = 64;
 
-/// Keeps beginning a round for each group that has open transactions. The groups do not wait for each other.
+/// Loops for ever, and begins a round of resolution for each group that has open transactions. The groups' rounds run
+/// independently.
 pub(super) async fn resolve(calls: Calls) {
     // The transaction number at which each group's next round begins, or `None` during a round.
     let next = Rc::new(RefCell::new(BTreeMap::<u64, Option<u128>>::new()));
@@ -46,8 +47,8 @@ pub(super) async fn resolve(calls: Calls) {
     }
 }
 
-/// Runs one round for one group, and returns the number at which the next begins. A missing or invalid
-/// answer from this cluster ends it early.
+/// Runs one round for one group, and returns the transaction number at which the next round begins. A missing or
+/// invalid answer from this cluster ends the round early.
 async fn resolve_group(calls: &Calls, group: u64, time: u64, from: u128) -> Option<u128> {
     let (layout, map) = (calls.layout(), calls.map());
     let node = NodeId(layout.nodes[calls.node_index()].id);

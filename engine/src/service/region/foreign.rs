@@ -53,8 +53,8 @@ pub(super) fn exchange(
 ) -> Result<(Status, Bytes), ClientError> {
     let body = Bytes::copy_from_slice(body);
     connection.send(head, std::slice::from_ref(&body), crc(&body))?;
-    // A connection is reused only after its answer has arrived, so this cannot be an earlier
-    // answer.
+    // A connection is reused only after its answer has arrived, so this frame cannot be the answer to an earlier
+    // request.
     let frame = connection.receive(TIMEOUT)?;
     match ReplyHead::decode(&frame.head) {
         Ok(reply) if frame.kind == Kind::REPLY && reply.id == head.id => {

@@ -1,8 +1,8 @@
 //! Finds out whether a new map of regions gives another region a ledger that this cluster uses locally.
 //!
-//! Every cluster may use the ledgers that the map assigns to no region. Its accounts in such a ledger would be out of
-//! reach once another region has it. No index lists the ledgers in use, so the search reads all accounts, but only for
-//! a map that assigns further ledgers.
+//! Every cluster may use the ledgers that the map assigns to no region. If a new map assigned such a ledger to another
+//! region, the cluster's accounts in it would become unreachable. No index lists the ledgers in use, so the search
+//! reads all accounts. It runs only if the new map assigns more ledgers to other regions.
 
 use ledger::account::Account;
 use ledger::filter::QueryFilter;
@@ -17,7 +17,7 @@ use crate::service::client::{Client, ClientError};
 /// The number of accounts that one request reads.
 const PAGE: u32 = 2_000;
 
-/// The search in one node's cluster.
+/// Searches a node's own cluster for ledgers that have accounts.
 pub(crate) struct LocalLedgers {
     client: Client,
     /// The ledger that the last search has found. It stays in use, because accounts are never deleted.
@@ -44,8 +44,8 @@ impl LocalLedgers {
         found.ok()?
     }
 
-    /// Returns a ledger that has accounts here, and that only the map `new` assigns to another region. `old` is
-    /// `None` if no earlier map has passed this check.
+    /// Returns a ledger that has accounts here, and that `new` assigns to another region although `old` does not. `old`
+    /// is `None` if no earlier map has passed this check.
     ///
     /// # Errors
     /// Returns the reason why the accounts cannot be read.
@@ -70,7 +70,7 @@ impl LocalLedgers {
     }
 }
 
-/// Returns whether `new` assigns other regions any ledger that `old` leaves to the cluster `own`.
+/// Returns whether `new` assigns a ledger to another region that the cluster `own` could use under `old`.
 pub(super) fn gives_away(old: Option<&Regions>, new: &Regions, own: u64) -> bool {
     let regions = old.into_iter().chain([new]).flat_map(|map| &map.all);
     let ranges = regions.flat_map(|region| &region.ledgers);

@@ -3,11 +3,11 @@
 //!
 //! - The file is used only when two consecutive reads find the same bytes, because a half-written map
 //!   is often valid too.
-//! - A refused map is checked again at every read, because the open payments that it would leave
-//!   undecided may have ended.
+//! - A map is refused if it would leave open payments undecided. It is checked again at every read, because those
+//!   payments may have ended.
 //! - The data folder keeps the last map that has passed the checks, so a restart does not get around them.
-//! - Without such a map, the gateway waits for the check of the given one. A cluster that has already had payments with
-//!   other regions does not wait, because it has used a map before, and its payments must go on.
+//! - If the folder has no map, the gateway waits until the map in the file has been checked. A cluster that has already
+//!   had payments with other regions does not wait, because it has used a map before, and its payments must go on.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,8 +27,10 @@ use node::protections::MAP_FILE;
 use node::telemetry::notices::TARGET;
 
 impl Region {
-    /// Begins with the map that the data folder `dir` remembers, if the given one differs from it in a way that needs
-    /// a running cluster to be checked. [`MapFile`] then treats the given map like a changed one.
+    /// Starts with the map that is saved in the data folder `dir`, if the map in the file has changes that only a
+    /// running cluster can check.
+    ///
+    /// [`MapFile`] then treats the map in the file as a change of the saved map.
     pub(crate) fn resume(&self, dir: &Path, cluster: u64) {
         // A server that restarts its node keeps the map that is in force.
         if self.findings().folder.replace(dir.to_owned()).is_some() {
@@ -73,7 +75,7 @@ pub(crate) struct MapFile {
 impl MapFile {
     /// Creates the watcher, which reads the accounts of its own cluster with `client`.
     pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId, client: Client) -> Self {
-        // The peering port listens where the given map says, even while a remembered map is in force.
+        // The peering port listens at the address from the file's map, even while the data folder's map is in force.
         let own = region.given.of_cluster(layout.cluster as u32);
         let position = layout.nodes.iter().position(|known| known.id == node.0);
         let own_port = own
@@ -106,7 +108,7 @@ impl MapFile {
         self.last = Some((read, is_in_force));
     }
 
-    /// Tries to end the gateway's wait for the node's first map, and returns whether it has ended.
+    /// Tries to let the gateway use the node's first map. Returns whether the gateway no longer has to wait.
     pub(crate) fn release_first_map(&mut self) -> bool {
         if self.region.is_map_withheld() {
             match self.local_ledgers.has_partners() {
@@ -118,13 +120,13 @@ impl MapFile {
         !self.region.is_map_withheld()
     }
 
-    /// Searches for local accounts in the other regions' ledgers, if the node had no map to begin with but the
-    /// given one. A search that fails is repeated later.
+    /// Searches for local accounts in the other regions' ledgers, if the node started without a saved map. A search
+    /// that fails is repeated later.
     fn check_first_map(&mut self) {
         let map = Arc::clone(self.region.map());
         match self.local_ledgers.taken_by(None, &map) {
             Ok(None) => self.remember(&map.to_toml()),
-            // The file then counts as a change of this map, and is refused like any other that gives the ledger away.
+            // Treat the file as a change of this map, so that it is refused like any change that gives the ledger away.
             Ok(Some(_)) if self.region.is_map_withheld() => {
                 let local = Arc::new(map.without_remote_ledgers(self.cluster));
                 self.region.change(|shared| shared.map = local);
@@ -210,7 +212,7 @@ impl MapFile {
             )
         };
         let new = Regions::parse(read.as_ref().map_err(unreadable)?);
-        // Only the line is reported, because the error may quote an account's id.
+        // Report only the line number, because the error's text may quote an account's id.
         let new = new.map_err(|error| {
             let cause = format!("line {} has an error", error.line);
             (

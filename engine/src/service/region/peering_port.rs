@@ -11,8 +11,8 @@
 //! - The port of a payee's region may also send [votes](transaction::votes) directly to the decision
 //!   cluster, which is called the *shortcut*. The decision cluster's port then holds the payment's
 //!   requests until the votes have arrived.
-//! - Waiting requests, their rate and open reservations are limited for each region: one that has
-//!   too many gets "busy", and others are not affected.
+//! - Waiting requests, their rate and open reservations are limited for each region. A region that exceeds a limit gets
+//!   "busy", and other regions are not affected.
 
 mod forward;
 mod queue;
@@ -61,7 +61,7 @@ const LOOK_NS: u64 = 1_000_000_000;
 /// Minimum time between two log lines about refused requests.
 const LOG_EVERY_NS: u64 = 10_000_000_000;
 
-/// Returns true if a region's certificate sends `RESERVE` or `RESOLVE`. The peering policy
+/// Returns true if the certificate is a region's and the operation is `RESERVE` or `RESOLVE`. The peering policy
 /// validates the content later.
 fn allows(holder: &Holder, operation: u8) -> bool {
     matches!(holder, Holder::Region(_))
@@ -250,7 +250,7 @@ impl Port {
         own.expect("a map without the own cluster is refused")
     }
 
-    /// Logs a line, but not too often, because other regions cause these lines.
+    /// Logs a line, with a rate limit, because other regions can trigger these lines.
     fn log_line(&mut self, text: &str) {
         let now = SystemClock.now();
         if self.logged_at.is_none_or(|at| now.since(at) > LOG_EVERY_NS) {

@@ -1,8 +1,8 @@
 //! Runs a reconciliation ([`transaction::reconcile`]) against the running clusters that a map of
 //! regions lists.
 //!
-//! It first checks that every node knows the map's clusters, and which ones they replace. A node
-//! with an older map would still accept payments and decisions from a surviving node of a replaced
+//! It first checks that every node's map has the same clusters, and the same record of which older clusters they
+//! replace. A node with an older map would still accept payments and decisions from a surviving node of a replaced
 //! cluster.
 
 pub mod notes;
@@ -32,7 +32,7 @@ use node::network::tls::Tls;
 /// The pause before a node that has just started is queried for its map again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The time by which the parts of one payment may be apart, because of clocks and delays.
+/// The most by which the timestamps of one payment's parts may differ, because of clock skew and delays.
 const LOSS_MARGIN_NS: u64 = 60_000_000_000;
 
 /// The clusters of a map, each with the clusters that it has replaced after a restore.
@@ -44,7 +44,7 @@ pub(crate) fn lineage(map: &Regions) -> Lineage {
         .collect()
 }
 
-/// The access to one running cluster of the map.
+/// The addresses and certificates for reaching one running cluster of the map.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// The two ways to reach the cluster: as a client, to move money, and as an operator, to read
@@ -168,7 +168,7 @@ pub enum ReconcileError {
         region: String,
         /// The node's id.
         node: u32,
-        /// The clusters and their predecessors in the node's map, if it reports them.
+        /// The clusters and their predecessors in the node's map, if the node reports them.
         found: Option<Lineage>,
     },
     /// A group did not answer. The repairs that were made before are valid.
@@ -199,7 +199,7 @@ fn describe(lineage: Option<&Lineage>) -> String {
     )
 }
 
-/// The connections to one cluster, and the reason why its last failed request failed.
+/// The connections to one cluster, and the error of its most recent failed request.
 struct Link {
     client: Client,
     operator: Client,
@@ -321,7 +321,8 @@ fn group_0_failed(region: &str, error: ClientError) -> ReconcileError {
     }
 }
 
-/// Returns a time after all payments whose parts may lie in a group's lost rows, or 0 if it has accepted no loss.
+/// Returns an upper bound on the times of the payments that may have had a part in a group's lost rows. Returns 0 if
+/// the group has no accepted loss.
 fn end_of_losses(client: &mut Client, group: GroupId) -> Result<u64, ClientError> {
     let reply = client.request(group, operation::GET_LOST_ROWS, Vec::new())?;
     let ends = LossReport::accepted_in(&reply).map(|lost| lost.timestamp_last.get());

@@ -41,17 +41,18 @@ pub(crate) struct RemoteRegions {
     failures: BTreeMap<usize, Time>,
     /// The indexes in `ways` of each remote cluster's present ports, in the order of the map.
     ports: BTreeMap<u32, Vec<usize>>,
-    /// The decision clusters. An unresponsive one carries the time of its last failure or probe.
+    /// The decision clusters. An unresponsive cluster has the time of its last failure or probe.
     deciders: Vec<(u64, Option<Time>)>,
     routes: Routes,
-    /// The deciding groups of new routes. Each gets a probe, which opens the connection for its payments.
+    /// The deciding groups of new routes that have not been probed yet. The probe opens the connection before a payment
+    /// needs it.
     unprobed: BTreeSet<u64>,
 }
 
 impl RemoteRegions {
     pub(crate) fn new(region: &Region, layout: &Layout) -> Result<Self, EngineError> {
         region.position_of(layout)?;
-        // The map in force may be one that the data folder remembers.
+        // The map in force may be the one that is saved in the data folder, and not the one in the file.
         let current = region.refreshed();
         let own = current.position_of(layout)?;
         Ok(Self {
@@ -98,8 +99,8 @@ impl RemoteRegions {
         true
     }
 
-    /// Sets the map, which must have the local cluster, the order of decision clusters and the
-    /// routes.
+    /// Sets the map of regions, the order of the decision clusters and the routes. The map must include the local
+    /// cluster.
     pub(crate) fn change(&mut self, map: Arc<Regions>, order: Option<Vec<u64>>, routes: Routes) {
         let is_new = |decider: &u64| self.routes.values().all(|known| known.decider != *decider);
         let deciders = routes.values().map(|route| route.decider);
@@ -153,8 +154,8 @@ impl RemoteRegions {
         self.deciders = deciders.into_iter().map(|one| (one, silent(one))).collect();
     }
 
-    /// Returns the node index and the description of every port that any map has had, each with
-    /// whether the present map has it.
+    /// Lists every peering port of the current map or an earlier one. Each item has the port's node index, its
+    /// description, and whether it is in the current map.
     pub(crate) fn ways(&self) -> impl Iterator<Item = (usize, &RemotePort, bool)> {
         self.ways.iter().enumerate().map(|(index, way)| {
             let ports = self.ports.get(&(way.cluster as u32));
@@ -244,7 +245,7 @@ impl RemoteRegions {
         }
     }
 
-    /// Returns a decision group that is new in the routes, or an unresponsive one whose next probe is due.
+    /// Returns a deciding group that should be probed now, because it is new in the routes or has been unresponsive.
     pub(crate) fn take_probe(&mut self, now: Time) -> Option<u64> {
         if let Some(new) = self.unprobed.pop_first() {
             return Some(new);
@@ -278,8 +279,8 @@ impl RemoteRegions {
         name_of(&self.map, cluster)
     }
 
-    /// Returns the node index of the peering port of the group's region that has failed least
-    /// recently. An unreachable site thus delays only the first requests.
+    /// Chooses a peering port of the group's region, and returns its node index. The port that has failed least
+    /// recently is chosen, so an unreachable site delays only the first requests.
     pub(crate) fn port_of(&self, group: u64, tries: u32) -> Option<usize> {
         let ports = self.ports.get(&address::cluster(group))?;
         let port = match is_planted(Mutant::FirstPortPreferred) {

@@ -1,7 +1,7 @@
-//! The scales (numbers of decimal places) of a region's ledgers, which it reports to the other regions.
+//! The scales (numbers of decimal places) of a region's ledgers. The region reports them to the other regions.
 //!
-//! A payer writes an amount for another region in decimals, and only the scale that the ledger has in that region turns
-//! it into the right number of units. A definition of the same ledger in the payer's region must not decide that.
+//! A payer gives an amount for another region as a decimal number. It must be converted to units with the scale that
+//! the ledger has in that other region. If the payer's region has defined the same ledger, that scale must not be used.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,11 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::region::Region;
 
-/// The maximum number of ranges of ledgers in a report. It leaves room for the reports of the nodes.
+/// The maximum number of ranges of ledgers in a report. The limit leaves room in the report for the nodes' own
+/// sections.
 const RUNS_MAX: usize = 2_000;
 
-/// The number of definitions that one request asks for.
+/// The number of ledger definitions that one request asks for.
 const PAGE: usize = 64;
 
 /// What a node knows about the scale that a ledger has in another region.
@@ -35,11 +36,12 @@ pub enum RemoteScale {
     Unknown,
 }
 
-/// The part of a region's report that lists its scales. The default one says nothing about any ledger.
+/// The part of a region's report that lists its scales. The default value says nothing about any ledger.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Scales {
-    /// The first and the last of consecutive ledgers that have one scale, and that scale, in ascending order.
+    /// The runs of consecutive ledgers with the same scale, in ascending order. Each has its first ledger, its last
+    /// ledger and the scale.
     runs: Vec<(u32, u32, u8)>,
     /// The runs include every defined ledger below this number.
     complete_below: u64,
@@ -68,7 +70,7 @@ impl Scales {
         scales
     }
 
-    /// Returns whether the reporting node has not read its definitions yet.
+    /// Returns true if the reporting node has not read its ledger definitions yet.
     pub(super) const fn is_unread(&self) -> bool {
         self.complete_below == 0
     }
@@ -86,7 +88,8 @@ impl Scales {
 }
 
 impl Region {
-    /// Returns the scale that a ledger has in the region that keeps it, unless that is the cluster `own`.
+    /// Returns the scale that a ledger has in the region that keeps it, if that is a region other than the cluster
+    /// `own`.
     #[must_use]
     pub fn remote_scale(&self, own: u64, ledger: u32) -> RemoteScale {
         let findings = self.findings();
@@ -110,7 +113,7 @@ impl Region {
     }
 }
 
-/// The reader of the local cluster's definitions. Each node of a region has one.
+/// Reads the local cluster's ledger definitions. Each node of a region has one such reader.
 pub(crate) struct ScaleReader {
     region: Region,
     client: Client,
@@ -130,8 +133,8 @@ impl ScaleReader {
     /// Reads the new definitions, and puts the scales of the region's own ledgers into its report. If the cluster does
     /// not answer, the report stays as it is.
     pub(crate) fn round(&mut self) -> Option<()> {
-        // After a change of the map, read all definitions again. A ledger that another region used to keep was read
-        // with that region's scale.
+        // After a change of the map, read all definitions again. If another region used to keep a ledger, the earlier
+        // read returned that region's scale.
         if self.region.refresh() {
             self.defined.clear();
         }

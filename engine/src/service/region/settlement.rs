@@ -47,8 +47,8 @@ impl SettlementLedgers {
         )))
     }
 
-    /// Reports an account whose ledger had already moved to another group when the account was created
-    /// or added to the map.
+    /// Reports an account whose ledger is not in the group where other regions expect it. This happens if the ledger
+    /// moved before the account was created or added to the map.
     pub(super) fn trouble(&self, calls: &Calls) -> Option<Trouble> {
         let directory = calls.directory();
         let (account, ledger) = self

@@ -1,4 +1,4 @@
-//! Makes a node's view of the whole bank from the reports of all regions, and acts on it.
+//! Combines the reports of all regions into a node's view of the whole bank, and acts on that view.
 //!
 //! - It reports the regions and decision clusters that are down, and nodes whose maps of regions
 //!   differ.
@@ -45,7 +45,7 @@ pub(crate) struct Survey {
     probes: Vec<Probe>,
     /// The peering port's counts of received payments in the last rounds, oldest first.
     counts: VecDeque<(Time, BTreeMap<u64, u64>)>,
-    /// The decision clusters by their distance, whether they are down or not.
+    /// All decision clusters, including those that are down, ordered by distance.
     by_distance: Vec<u64>,
     /// The last time at which all reporting nodes had the same map of regions as this one.
     same_maps_at: Time,
@@ -120,7 +120,8 @@ impl Survey {
         (shared.report, shared.bank) = (json.into(), Some(Arc::new(bank)));
     }
 
-    /// Remembers the scales in the other regions' reports, so that a restart of the reporting node loses none.
+    /// Caches the ledgers' scales from the other regions' reports, so that they stay known while the reporting node
+    /// restarts.
     fn take_scales(&self, probed: &[(u64, ProbeResult)]) {
         let others = probed
             .iter()
@@ -138,7 +139,8 @@ impl Survey {
         }
     }
 
-    /// Starts and ends probes, so that there is one for each other region and for each own port.
+    /// Starts and stops probes, so that there is one for each other region, and one for each peering port of the local
+    /// region.
     fn follow_map(&mut self, map: &Regions) {
         let mut before = std::mem::take(&mut self.probes);
         for region in &map.all {
@@ -285,7 +287,7 @@ const COPY_MAP: &str = "copy the same file to all nodes of all regions; `quorate
     returns when they have taken it";
 
 impl RegionReport {
-    /// Adds the node that has sent another report of the same region.
+    /// Merges the report of another node of the same region into this one.
     fn add_node(&mut self, other: &Self) {
         let is_new = |node: &&NodeReport| self.nodes.iter().all(|known| known.node != node.node);
         if let Some(node) = other.nodes.first().filter(is_new) {
@@ -324,8 +326,8 @@ fn view(map: &Regions, region: &regions::Region, probed: ProbeResult) -> RegionV
     }
 }
 
-/// Moves each item before the first earlier one that is clearly farther away. An item without a
-/// round trip keeps its position.
+/// Moves each item ahead of the first earlier item that is clearly farther away. An item without a measured round trip
+/// keeps its position.
 fn move_nearer_ones_up<T>(items: &mut [T], round_trip: impl Fn(&T) -> Option<u64>) {
     for next in 1..items.len() {
         let Some(own) = round_trip(&items[next]) else {

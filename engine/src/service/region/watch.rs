@@ -1,8 +1,8 @@
 //! Watches a region's payments with other regions. It runs on the same thread as the transaction
 //! resolver.
 //!
-//! - It checks that each group's partners (the remote groups in its payments) still have what was
-//!   posted here ([`transaction::history_check`]), and reports `region_went_back` if one does not.
+//! - It checks that each group's partners (the remote groups in its payments) still have their parts of the payments
+//!   that were posted here ([`transaction::history_check`]). It reports `region_went_back` if a partner has lost one.
 //! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
 //!   it.
 //! - It reads the node's own replicas, so every node reports what its groups have recorded. For a group
@@ -45,7 +45,7 @@ pub(crate) enum Finding {
 }
 
 impl Finding {
-    /// Makes the finding known to the node's other threads.
+    /// Shares the finding with the node's other threads.
     pub(crate) fn publish(&self, region: &Region) {
         let open = match self {
             Self::Troubles(troubles) => return region.report(Source::Watch, troubles),
@@ -63,7 +63,7 @@ impl Finding {
     }
 }
 
-/// Keeps counting the open payments.
+/// Counts the open payments in every round, for ever.
 pub(crate) async fn count(calls: Calls, report: Rc<dyn Fn(Finding)>) {
     loop {
         report(Finding::OpenPayments(open_payments(&calls, 0).await));
@@ -126,7 +126,7 @@ async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
             )
         }));
     }
-    // The decider's address includes a cluster only if the chain spans regions.
+    // Keep only the chains that span regions. Only their deciding group's address includes a cluster number.
     all.retain(|(decider, _)| *decider != 0);
     all
 }

@@ -1,13 +1,15 @@
-//! Lets a request claim its ids before it is executed, so that writes to other groups can see that it is coming.
+//! Lets a request claim its ids before it is executed, so that concurrent writes in other groups can detect a conflict.
 //!
 //! A claim is stored in the session table, in the place of the request's reply. It ends in one of three ways: the
-//! request is executed, the session goes on to a later request, or the claim is *revoked*. The table then remembers
-//! that the group refuses the request, which runs as cross-group transactions instead.
+//! request is executed, the session goes on to a later request, or the claim is *revoked*. After a revocation, the
+//! table remembers that the group refuses the request. The request's events then run as cross-group transactions
+//! instead.
 //!
 //! - A request that has made a claim is executed only while that claim stands. A revoked claim cannot be made
 //!   again, so no copy of the request, however late, is executed without one.
-//! - A claim needs no timeout, because nobody waits for it: a competitor revokes it.
-//! - The ids of a claim and of a check ascend. If a sender breaks this rule, only its own ids can go unchecked.
+//! - A claim needs no timeout, because a competing write does not wait for the claim, but revokes it.
+//! - The ids in a claim and in a check must be in ascending order. If a sender breaks this rule, only its own ids can
+//!   go unchecked.
 
 use machine::sessions::table::{Asked, Found};
 use machine::sessions::{CLAIMED, KEPT_BYTES_MAX};
@@ -18,21 +20,23 @@ use zerocopy::little_endian::U128;
 
 use crate::service::sessions::{MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
 
-/// The reply to a check of ids if another request has claimed one of them. It is one byte, whereas every other reply
-/// consists of whole ids.
+/// The reply to a check of ids if another request has claimed one of them. It is a single byte, so it cannot be
+/// confused with a normal reply, which is a list of ids.
 pub(super) const IS_CLAIMED: &[u8] = &[1];
 
 /// The numbers of the operations that concern claims.
 #[derive(Clone, Copy, Debug)]
 pub struct Claims {
-    /// Claims the ids in its batch for the request with the same number. Without ids, it revokes that request's claim.
-    /// Its `inner` operation is the *check*, a read that is answered with one byte if one of its ids is claimed.
-    /// A check's body is 16 bytes, whose first four count the ids, and then the ids.
+    /// The operation that claims the ids in its batch for the request with the same number. With an empty batch, it
+    /// revokes that request's claim.
+    ///
+    /// Its `inner` operation is the *check*, a read that is answered with one byte if any of the checked ids is
+    /// claimed. A check's body has a header of 16 bytes, whose first four are the number of ids, and then the ids.
     pub claim: Once,
-    /// Revokes the claims that a check with the same body would meet.
+    /// The operation that revokes every claim on one of the given ids. Its body has the same form as a check's.
     pub revoke: u8,
-    /// The read operation of the inner state machine whose one-byte answer is appended to a session's description,
-    /// unless it is zero.
+    /// A read operation of the inner state machine that returns a one-byte setting. Unless that byte is zero, it is
+    /// appended to the answer of a session lookup.
     pub setting: u8,
 }
 
@@ -46,7 +50,7 @@ impl<M: StateMachine> Sessions<M> {
         }
     }
 
-    /// Returns the operations of claims, if the group's level has them.
+    /// Returns the operation numbers for claims, if the group's format level supports claims.
     pub(super) fn claims(&self) -> Option<&'static Claims> {
         self.claims.filter(|_| self.features().unique_transfer_ids)
     }
@@ -60,7 +64,7 @@ impl<M: StateMachine> Sessions<M> {
     }
 
     /// Applies a claim. Its reply says only whether the session is valid. If the request was executed or refused
-    /// before, its sender learns that from the request itself.
+    /// before, the sender learns that when it sends the request.
     pub(super) fn claim(
         &mut self,
         request: &Asked,
@@ -70,7 +74,7 @@ impl<M: StateMachine> Sessions<M> {
     ) {
         let batches = Batches::parse(command.payload, size_of::<U128>());
         let ids = batches.as_ref().map_or(&[][..], Batches::elements);
-        // Two coordinators that have split a request differently have each checked only their own ids.
+        // Two coordinators may have split the request differently, and each has then checked only its own ids.
         let differs = (self.table.claim_of(requester)).is_some_and(|earlier| earlier != ids);
         let has_room = ids.len() + size_of::<Verdict>() <= KEPT_BYTES_MAX;
         let (mut kept, state) = match ids.is_empty() || differs || !has_room || request.request == 0
@@ -99,8 +103,10 @@ impl<M: StateMachine> Sessions<M> {
         });
     }
 
-    /// Returns whether a request is a check of ids, and one of them is claimed. Claims must be examined before the
-    /// stored rows, because a claim can become a row but a row never becomes a claim.
+    /// Returns true if the request is a check of ids and at least one of those ids is claimed.
+    ///
+    /// Claims must be examined before the stored rows, because a claim can become a row but a row never becomes a
+    /// claim.
     pub(super) fn meets_claim(&self, operation: u8, payload: &[u8]) -> bool {
         let (_, operation, payload) = self.split(operation, payload);
         self.claims.is_some_and(|claims| {
@@ -130,8 +136,8 @@ fn ids_of(check: &[u8]) -> &[U128] {
     })
 }
 
-/// Returns whether two ascending lists share an id. It gallops through each in turn, so ids that rise with time
-/// cost only a few comparisons.
+/// Returns whether two ascending lists share an id. It uses galloping search in both lists alternately, so ids that
+/// rise with time cost only a few comparisons.
 fn intersect(asked: &[U128], claimed: &[u8]) -> bool {
     let claimed = <[U128]>::ref_from_bytes(claimed).unwrap_or_default();
     let (mut one, mut other) = (asked, claimed);

@@ -32,9 +32,10 @@ pub(crate) const fn is_of_ledger_client(origin: u32) -> bool {
     origin & !HASH == OF_LEDGER_CLIENT
 }
 
-/// Returns whether a session with this client identity certainly belongs to another client than the
-/// caller. That is never certain for a gateway's session if the caller is [`Caller::LOCAL`], because
-/// all local users share that name.
+/// Returns true if a session with this client identity certainly does not belong to the caller.
+///
+/// That is never certain for a gateway's session if the caller is [`Caller::LOCAL`], because all local users share that
+/// name.
 pub(crate) fn is_anothers(origin: u32, caller: &Caller) -> bool {
     let is_named = is_of_ledger_client(origin)
         || origin & !HASH == OF_GATEWAY_CLIENT && *caller != Caller::LOCAL;

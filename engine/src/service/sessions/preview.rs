@@ -8,8 +8,8 @@ use net::tigerbeetle::batches::Batches;
 use crate::service::sessions::{REGISTER, Sessions};
 
 impl<M: StateMachine> Sessions<M> {
-    /// Calls `each` with the operation and payload of every command that the inner state machine
-    /// would get if this entry were applied next. A repeated or refused request has none.
+    /// Calls `each` with the operation and payload of every command that the inner state machine would get if this
+    /// entry were applied next. A repeated or refused request yields no commands.
     pub fn preview(&self, requester: Asker, command: Command<'_>, mut each: impl FnMut(u8, &[u8])) {
         let (caller, operation, payload) = self.split(command.operation, command.payload);
         let Some((once, payload, origin)) = self.once(operation, payload) else {

@@ -19,7 +19,7 @@ pub struct SessionRedactor {
 }
 
 impl SessionRedactor {
-    /// Wraps the redactor of the inner state machine. `once` must be the list that the sessions have.
+    /// Wraps the redactor of the inner state machine. `once` must be the same list that was given to `Sessions`.
     #[must_use]
     pub fn new(inner: Arc<dyn Redactor>, once: &'static [Once]) -> Self {
         Self { inner, once }

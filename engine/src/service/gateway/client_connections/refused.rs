@@ -1,4 +1,4 @@
-//! Refused connections: the other end gets the reason if possible, and the node logs it.
+//! Handles refused connections: sends the reason to the other end if possible, and logs it.
 
 use std::io::{Read, Write};
 

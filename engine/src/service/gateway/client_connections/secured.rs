@@ -4,9 +4,10 @@ use super::ClientConnections;
 use crate::service::coordinator::ClientConnectionId;
 
 impl ClientConnections {
-    /// Closes the connections whose certificate is no longer trusted, and those that have sent
-    /// `close_notify` and have all their replies or are gone. `is_served` returns whether a request
-    /// of a connection is under way.
+    /// Closes the connections whose certificate is no longer trusted, and finished half-closed connections.
+    ///
+    /// A connection is half-closed after the client's `close_notify`. It is finished when all its replies are sent or
+    /// the client is gone. `is_served` returns whether a connection has a request in flight.
     pub(crate) fn sweep_secured(&mut self, is_served: impl Fn(ClientConnectionId) -> bool) {
         let mut over = Vec::new();
         for connection in self.slots.iter_mut().flatten() {

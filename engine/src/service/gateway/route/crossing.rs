@@ -10,9 +10,9 @@ pub(super) type Refusal = Option<Vec<u32>>;
 
 /// Refuses a chain that cannot run as a transaction. `groups` has the group of each event.
 ///
-/// Flags other than `linked` are allowed only on events in the local region. An unclosed chain always
-/// fails. If it is local, it still runs as a transaction, so that its earlier events are validated as
-/// they would be in a single group.
+/// Flags other than `linked` are allowed only on events in the local region. An unclosed chain always fails. An
+/// unclosed local chain still runs as a transaction, so that its earlier events are validated as they would be in a
+/// single group.
 pub(super) fn refusal(events: &[Transfer], groups: &[u64]) -> Refusal {
     use CreateTransferStatus as S;
     let refuse = |at, status: S| Some(refused(events.len(), Some(at), status.number()));
@@ -32,7 +32,7 @@ pub(super) fn is_plain(event: &Transfer) -> bool {
     !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
 }
 
-/// Refuses a chain at the first event whose group differs from that of the chain's beginning.
+/// Refuses a chain at the first event whose group differs from the group of the chain's first event.
 pub(super) fn leaving(groups: &[u64]) -> Refusal {
     let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
     Some(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))

@@ -1,4 +1,4 @@
-//! Merges the answers of several groups to a read into one.
+//! Merges several groups' answers to a read into one reply.
 
 use std::mem::offset_of;
 
@@ -38,7 +38,8 @@ pub(crate) fn join_lookup(
     join_rows(batches, shape, answers, answers_it, 0)
 }
 
-/// Acts as [`join_lookup`], but the rows of further groups follow the first, as long as the reply has room.
+/// Works like [`join_lookup`], but if several groups have a row for one element, includes all those rows while the
+/// reply has room.
 pub(crate) fn join_duplicates(
     batches: &Batches<'_>,
     shape: Shape,
@@ -51,7 +52,8 @@ pub(crate) fn join_duplicates(
     join_rows(batches, shape, answers, answers_it, spare)
 }
 
-/// Joins the answers to a lookup, with at most `duplicates` rows that are not the first of their element.
+/// Joins the answers to a lookup. Each element gets its first matching row, and the reply has at most `duplicates`
+/// further rows in total.
 fn join_rows(
     batches: &Batches<'_>,
     shape: Shape,
@@ -100,16 +102,17 @@ pub(crate) struct Filter {
 }
 
 /// Returns how many rows to keep so that the page does not end between two rows with equal timestamps.
-/// Two groups may assign the same timestamp if they share a lane (a set of timestamps), and a client
-/// that continues after the last row's timestamp would miss the other row.
+///
+/// Two groups may assign the same timestamp if they share a lane (a set of timestamps). A client that continues after
+/// the last row's timestamp would miss the other row.
 fn whole_timestamps(rows: &[(u64, &[u8])], limit: usize) -> usize {
     let next = rows[limit].0;
     let whole = rows[..limit].iter().rposition(|(time, _)| *time != next);
     whole.map_or(limit, |last| last + 1)
 }
 
-/// Drops the received rows that [`join_filter`] cannot need, whatever the missing answers contain.
-/// That function reads one row beyond the limit.
+/// Drops the received rows that [`join_filter`] cannot need, whatever the missing answers contain. One row beyond the
+/// limit is kept, because [`join_filter`] reads it.
 pub(crate) fn trim_filter(
     filter: &Filter,
     result_bytes: usize,
@@ -138,9 +141,9 @@ pub(crate) fn trim_filter(
     }
 }
 
-/// Joins the answers of groups to one filter, in order of time, at most `limit`.
+/// Merges the groups' answers to one filter in order of time, and keeps at most `limit` rows.
 ///
-/// `None` if an answer is no array of results.
+/// Returns `None` if an answer is not an array of results.
 #[must_use]
 pub(crate) fn join_filter(
     filter: &Filter,

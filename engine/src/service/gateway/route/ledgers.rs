@@ -11,22 +11,24 @@ pub(crate) struct Ledgers<'a> {
     pub(crate) directory: &'a Directory,
     /// The version of the directory by which a write is split.
     pub(crate) version: u32,
-    /// The groups that have refused their parts of the write, whose events therefore run as transactions.
+    /// The groups that have refused their parts of the write. The events of those parts run as transactions instead.
     pub(crate) moved: &'a [u64],
     pub(crate) remote: Option<&'a RemoteRegions>,
-    /// True if the events are accounts whose ids must be new to all groups. Each chain is then a transaction.
+    /// True if the events are accounts whose ids must not exist in any group. Each chain is then a transaction.
     pub(crate) checks_ids: bool,
     pub(crate) chains: Chains,
-    /// True if no retry of the request can reach a coordinator of another release, which might split it differently.
+    /// True if all retries of the request come to this coordinator. Otherwise a coordinator of another release might
+    /// get a retry, and split it differently.
     pub(crate) is_only_coordinator: bool,
 }
 
 /// The way in which a request's chains over several groups are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Chains {
-    /// They run as transactions when the groups have executed their parts.
+    /// The chains run as transactions after the groups have executed their parts.
     AfterParts,
-    /// They are returned unexecuted. The client sends those of each batch again as [`Self::AllTransactions`].
+    /// The chains are returned to the client unexecuted. The client resends each batch's chains as
+    /// [`Self::AllTransactions`].
     HandedBack,
     /// The request has no parts, and even a chain within one group is a transaction.
     AllTransactions,
@@ -65,8 +67,8 @@ impl<'a> Ledgers<'a> {
         remote_group.unwrap_or_else(|| self.directory.group_at(ledger, self.version))
     }
 
-    /// Splits a write with the function `split`, and adds the groups that its events have in later
-    /// versions of the directory.
+    /// Splits a write with the function `split`. Also records each event's group under every later version of the
+    /// directory.
     pub(crate) fn in_all_versions(self, split: impl Fn(Self) -> Spread) -> Spread {
         let mut spread = split(self);
         if spread.crossings.is_empty() {

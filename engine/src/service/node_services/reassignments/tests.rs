@@ -1,4 +1,4 @@
-//! Tests the repetition of lost splits, with a ledger in place of each group.
+//! Tests that a split is repeated after a data loss has undone it. A bare ledger stands in for each group.
 
 use ledger::account::Account;
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
@@ -50,8 +50,8 @@ fn after_the_loss() -> [Ledger; 2] {
     [parent, child]
 }
 
-/// Runs the service for a minute, and returns the number of its proposals. With `refusal`, group 0
-/// answers so when it is to release the ledger.
+/// Runs the service for a minute, and returns the number of its proposals. If `refusal` is given, group 0 gives that
+/// answer when it is asked to release the ledger.
 fn proposals(groups: &mut [Ledger; 2], refusal: Option<StepStatus>) -> usize {
     let layout = Layout::single_node(1, ([127, 0, 0, 1], 4_000).into(), 1);
     let (mut runner, mut proposals) = (Runner::new(&layout, 0, None, 0), 0);

@@ -1,4 +1,5 @@
-//! The procedures that send the requests of other regions to this cluster's groups, one batch each.
+//! The async procedures that forward other regions' requests to this cluster's groups. Each procedure forwards one
+//! batch.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,15 +28,16 @@ pub(super) struct PeeringRequest<C> {
     pub(super) cluster: u64,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
-    /// The body as it has arrived, which may request votes.
+    /// The body as it was received. It may ask the port to send votes to a decision cluster.
     pub(super) body: Bytes,
     /// The part of the body that passed the peering policy and goes to the group.
     pub(super) passed: Vec<u8>,
     /// True if the local cluster is a decision cluster.
     pub(super) decides: bool,
-    /// The earliest time at which the request is forwarded. It is set for a commit decision that
-    /// follows from the payee region's direct vote, so that the payment's reservation probably reaches
-    /// the log first.
+    /// The earliest time at which the request is forwarded.
+    ///
+    /// It is set for a commit decision that results from a direct vote of the payee's region. The delay usually lets
+    /// the payment's reservation reach the log first.
     pub(super) not_before: Option<Time>,
 }
 
@@ -51,7 +53,7 @@ pub(super) struct Forwarder<C> {
     pub(super) done: RefCell<Vec<Done<C>>>,
 }
 
-/// Creates the accounts in which a decision cluster records the decisions of a map's regions.
+/// Creates the accounts in which a decision cluster records its decisions for the regions of a map.
 pub(super) async fn create_accounts(calls: &Calls, map: &Regions) {
     let accounts = decisions::accounts(map).as_bytes().to_vec();
     while calls
@@ -64,7 +66,7 @@ pub(super) async fn create_accounts(calls: &Calls, map: &Regions) {
 }
 
 impl<C> Forwarder<C> {
-    /// Sends requests for one group as one request with this operation.
+    /// Combines requests for one group into one request with this operation, and sends it.
     pub(super) async fn forward(&self, operation: u8, mut together: Vec<PeeringRequest<C>>) {
         let head = together[0].head;
         for (cluster, events) in reservations(&together) {
@@ -146,8 +148,8 @@ impl<C> Forwarder<C> {
     }
 }
 
-/// Returns whether a commit decision, made from a vote that the payee's region sent directly, reached
-/// its group before the payment's reservation.
+/// Returns whether a commit decision reached its group before the payment's reservation. That can happen if the payee's
+/// region has sent its vote directly.
 fn has_overtaken(reply: &[u8]) -> bool {
     let answers = <[Answer]>::ref_from_bytes(reply).unwrap_or_default();
     answers

@@ -2,11 +2,11 @@
 //!
 //! - Requests of one kind (group and operation) are sent as one batch, even if others arrived in
 //!   between, because a commit across countries takes tens of milliseconds.
-//! - Each kind has a few batches in flight, whatever the others do.
+//! - Each kind may have a few batches in flight, independently of the other kinds.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum bytes of combined requests; a longer one is sent alone.
+/// The maximum bytes of a batch of requests. A request that is longer than this is sent alone.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 
 /// The key by which requests are batched: their group and their operation.

@@ -5,9 +5,9 @@
 //!   finish its payments.
 //! - A query for the states of transactions creates no rows. Queries have a separate limit, and each
 //!   counts as one event.
-//! - A request is admitted or refused as a unit. One that takes more than a second's allowance
-//!   is *large*. The pause that follows a large request delays only further large ones, so that large
-//!   requests cannot starve single payments.
+//! - A request is admitted or refused as a unit. A request is *large* if it uses more than one second's allowance. The
+//!   pause that follows a large request delays only further large ones, so that large requests cannot starve single
+//!   payments.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use machine::ids::Time;
 /// One second in nanoseconds. The limit allows a burst of one second's worth of events.
 const SECOND: u64 = 1_000_000_000;
 
-/// The rate limiter. For each region and operation, it has one bucket for all requests, and one for
-/// those that are not large.
+/// The rate limiter. For each region and operation, it has two token buckets: one for all requests, and one for the
+/// requests that are not large.
 #[derive(Debug, Default)]
 pub(super) struct Rates(BTreeMap<(u64, u8), [TokenBucket; 2]>);
 

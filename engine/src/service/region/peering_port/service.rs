@@ -26,13 +26,14 @@ use crate::service::region::peering_port::shares::Shares;
 
 /// The maximum number of unanswered requests per remote region.
 const WAITING_PER_REGION: usize = 256;
-/// The number of batches of one kind that may be in flight in a cluster with several groups, and in
-/// one with a single group. The latter is usually a decision cluster, whose commits are slow.
+/// The number of batches with the same group and operation that may be in flight, if the cluster has several groups.
+///
+/// The next constant applies to a cluster with one group. That is usually a decision cluster, whose commits are slow.
 const BATCHES_PER_KIND: usize = 3;
 const BATCHES_PER_KIND_ONE_GROUP: usize = 7;
-/// The minimum delay between a payment's reservation and its commit decision, if the payee's region has
-/// voted directly. The two are in different batches, and a decision that arrives first costs another
-/// commit.
+/// The minimum delay between a payment's reservation and its commit decision, if the payee's region has voted directly.
+///
+/// The reservation and the decision are in different batches, and a decision that arrives first costs another commit.
 const HEAD_START_NS: u64 = 3_000_000;
 
 /// Something that the owner of a [`PeeringService`] must send or record.
@@ -60,7 +61,7 @@ struct Arrival<C> {
 
 /// The state of a peering port whose connections have the type `C`.
 pub struct PeeringService<C> {
-    /// The runner through which the port reaches its groups. The owner gives it their answers.
+    /// The runner through which the port reaches its groups. The service's owner passes the groups' answers to it.
     pub runner: Runner,
     map: Arc<Regions>,
     forwarder: Rc<Forwarder<C>>,
@@ -74,7 +75,7 @@ pub struct PeeringService<C> {
     /// The votes, and the requests that wait for them.
     ballots: BallotBox<Arrival<C>>,
     outputs: Vec<Output<C>>,
-    /// A time, and the age of the node's data folder at that time.
+    /// A reference time, and the age that the node's data folder had at that time.
     folder_age: (Time, u64),
 }
 
@@ -116,8 +117,8 @@ impl<C: Copy + 'static> PeeringService<C> {
         service
     }
 
-    /// States for how long the node's data folder has been neither formatted nor replaced by a copy. Without this
-    /// call, the cluster counts as remembering all its decisions.
+    /// Sets how long ago the node's data folder was last formatted or replaced by a copy. Without this call, the
+    /// cluster is assumed to remember all its decisions.
     #[must_use]
     pub const fn with_folder_age(mut self, age_ns: u64, now: Time) -> Self {
         self.folder_age = (now, age_ns);
@@ -195,7 +196,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         }
     }
 
-    /// Returns the time at which [`Self::turn`] has work, unless something arrives earlier.
+    /// Returns the time at which [`Self::turn`] must next be called, unless something arrives earlier.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
         let held = self.ballots.next_due().map(Time);

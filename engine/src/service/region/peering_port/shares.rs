@@ -4,7 +4,7 @@
 //!
 //! - The port queries the group only when a region has used up the quota granted after the last
 //!   query.
-//! - Each node's port grants itself a part of the free share. All ports together admit less than
+//! - Each node's port takes a part of the region's unused share as its local quota. All ports together admit less than
 //!   twice the share, not counting requests in flight.
 
 use std::cell::RefCell;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use ledger::capacity::Reserved;
 
-/// A group, and a region's cluster.
+/// A group's number, and the cluster number of a remote region.
 type Key = (u64, u64);
 
 /// The remaining reservation quotas of one peering port.

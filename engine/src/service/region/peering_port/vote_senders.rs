@@ -37,7 +37,7 @@ struct Sender {
 /// The senders of one node.
 #[derive(Default)]
 pub(super) struct VoteSenders {
-    /// The map of regions for whose decision clusters the senders were started.
+    /// The map of regions that was in force when the senders were started.
     map: Option<Arc<Regions>>,
     senders: Vec<Sender>,
 }
@@ -107,7 +107,8 @@ fn run(connect: impl Fn() -> Option<ClientConnection>, waiting: &Receiver<Bytes>
         };
         let works = |connection: &mut ClientConnection| match &body {
             Some(body) => (connection.send(&head, std::slice::from_ref(body), crc(body))).is_ok(),
-            // A vote gets no answer, so anything but a timeout means that the connection has ended.
+            // The remote port never answers a vote, so any result other than a timeout means that the connection has
+            // ended.
             None => matches!(
                 connection.receive(Duration::from_millis(1)),
                 Err(ClientError::TimedOut)

@@ -1,8 +1,9 @@
-//! The notes with which a reconciliation tells a region which of its payments have survived elsewhere.
+//! The notes (write-once records in the ledger) by which a reconciliation tells a restored region which of its payments
+//! other regions have booked.
 //!
-//! A restored region has forgotten its last payments, and may refuse the repetition of one without contacting the
-//! payee's region, for example because it has lost the funds too. The HTTP API reads these notes before it reports a
-//! refusal, which would invite the client to pay again under a new key.
+//! A restored region has forgotten its last payments, and may refuse a retry of such a payment without contacting the
+//! payee's region, for example because the restore has also undone the funding. The HTTP API reads these notes before
+//! it reports a refusal, because a refusal would invite the client to pay again under a new key.
 
 use ledger::instruction::operation::PUT_ATTACHMENTS;
 use ledger::limits::EVENTS_MAX;
@@ -18,13 +19,14 @@ use zerocopy::FromBytes;
 
 use crate::service::client::{Client, ClientError};
 
-/// Returns the key of the note which says that another region has booked this transfer of a partial payment.
+/// Returns the key of the note that marks this transfer as part of a payment that another region has already booked.
 #[must_use]
 pub fn booked_elsewhere(transfer: u128) -> u128 {
     cluster_note_key("quorate transfer booked elsewhere", transfer)
 }
 
-/// Returns the key of the note which says that this restored cluster has the notes of all its partial payments.
+/// Returns the key of the note that marks this restored cluster as reconciled, which means that all its other notes are
+/// written.
 #[must_use]
 pub fn reconciled(cluster: u64) -> u128 {
     cluster_note_key("quorate cluster reconciled", cluster.into())

@@ -1,5 +1,5 @@
-//! Polls one region for its report, on a thread of its own, so that a silent region delays no
-//! other.
+//! Polls one region for its report. Each probe has its own thread, so that an unresponsive region does not delay the
+//! other probes.
 //!
 //! The request is a `resolve` without transactions.
 
@@ -22,15 +22,16 @@ use node::config::clock::SystemClock;
 use node::telemetry::bank::Health;
 
 const PAUSE: Duration = Duration::from_millis(1_500);
-/// The time without an answer after which a region is silent. It covers a pause, a request that times
-/// out, and a new connection around half of the earth.
+/// A region counts as silent after this time without an answer. The time allows for the pause between requests, one
+/// timeout, and a new connection to the other side of the earth.
 const SILENT_NS: u64 = 6_500_000_000;
-/// The time after an answer within which the next one is due. It covers a pause and a long round trip.
+/// After an answer, the next answer is expected within this time. It allows for the pause between requests and a long
+/// round trip.
 const RECENT_NS: u64 = 2_500_000_000;
 /// While a port other than the region's first one is answering, all ports are tried again after this
 /// many requests. Gateways prefer the first port, so its round trip is the one that counts.
 const REQUESTS_ELSEWHERE: u64 = 40;
-/// The estimated round trip is the shortest of this many recent ones. It is trusted after `TRIPS_MIN`
+/// The estimated round trip is the minimum of this many recent measurements. The estimate is trusted after `TRIPS_MIN`
 /// measurements.
 const TRIPS: usize = 8;
 const TRIPS_MIN: usize = 3;
@@ -71,7 +72,8 @@ impl ProbeResult {
     }
 }
 
-/// Returns the verdict of the answering node, or "degraded" if only another node has found a failure.
+/// Returns the health that the answering node reports, or "degraded" if that node is healthy but another has found a
+/// failure.
 fn health_of(report: &RegionReport) -> Health {
     let mut verdicts = report.nodes.iter().map(|node| node.health);
     match verdicts.next().unwrap_or_default() {
@@ -88,7 +90,7 @@ struct Record {
     at: Time,
     report: Option<Arc<RegionReport>>,
     trips: VecDeque<u64>,
-    /// The last error, and whether the last request has ended with it.
+    /// The last error. The next field says whether the most recent request failed.
     error: String,
     has_failed: bool,
 }
@@ -103,7 +105,7 @@ pub(super) struct Probe {
 struct Target {
     own: Region,
     region: regions::Region,
-    /// The ports of which any one may answer.
+    /// The ports to query. An answer from any of them is enough.
     ports: Vec<Peering>,
 }
 

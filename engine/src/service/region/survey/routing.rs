@@ -10,9 +10,10 @@ use super::probe::ProbeResult;
 use crate::service::region::report::RegionReport;
 use node::telemetry::bank::RouteView;
 
-/// Returns the routes from the region `own` over these decision clusters. Only clusters that have
-/// just sent a report are considered, because a payment whose payee votes directly cannot fail over
-/// to another decision cluster.
+/// Returns the routes from the region `own` through these decision clusters.
+///
+/// Only clusters that have just sent a report are considered, because a payment whose payee votes directly cannot fail
+/// over to another decision cluster.
 pub(super) fn routes(
     map: &Regions,
     own: &Region,
@@ -63,7 +64,8 @@ fn visit(probed: &ProbeResult) -> Option<Visit> {
     Some(Visit::new(probed.round_trip_ns?, commit_ns(report)))
 }
 
-/// Returns the round trip from the reporting node to its leader, plus the one from there to a majority.
+/// Estimates a commit's latency: the round trip from the reporting node to its leader, plus the round trip from the
+/// leader to a majority.
 fn commit_ns(report: &RegionReport) -> u64 {
     let Some(first) = report.nodes.first() else {
         return 0;
