@@ -16,7 +16,7 @@ use node::config::size::ByteSize;
 use node::config::{Limits, Options, miniature};
 use node::storage::folder::Folder;
 
-/// The bytes of memory for one account. The second constant applies if accounts are kept in files.
+/// The bytes of memory for one account. `SPILLED_ACCOUNT_BYTES` applies if accounts are kept in files.
 const ACCOUNT_BYTES: u64 = 180;
 const SPILLED_ACCOUNT_BYTES: u64 = 18;
 /// The bytes of memory that a pending transfer needs.

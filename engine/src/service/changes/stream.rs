@@ -175,7 +175,8 @@ impl Page {
         })
     }
 
-    /// Reads the current attachments of the page's new accounts, and the attachments of its expired holds.
+    /// Reads the attachments for the page's new accounts, replaced attachments and expired holds. An account's
+    /// attachment is its current one.
     ///
     /// These are not stored with the events, so they come from the groups that now hold the events' ledgers.
     fn read_attachments(

@@ -75,7 +75,7 @@ pub(super) struct Reads {
     /// The total number of sub-requests that reads may have in flight, and their reserved bytes.
     windows: usize,
     bytes: usize,
-    /// The sum of `request_bytes` over all reads. The next field has that sum for each client identity.
+    /// The sum of `request_bytes` over all reads. `request_bytes_of` has that sum for each client identity.
     request_bytes: usize,
     request_bytes_of: FxHashMap<Origin, usize>,
     /// True if a read has ended since the queue of waiting reads was last checked.

@@ -28,7 +28,7 @@ pub(crate) struct Requests {
     pub(super) bytes: usize,
     /// This coordinator's contributions to two shared gauges: the number of open requests, and their bytes.
     gauged: (u64, u64),
-    /// The caller of the next request. The next field says whether any request has had a caller.
+    /// The caller of the next request. `has_callers` says whether any request has had a caller.
     pub(super) next_caller: Option<Caller>,
     pub(super) has_callers: bool,
     /// The time at which the next request to be handled arrived in the gateway's socket.

@@ -30,8 +30,8 @@ pub(crate) const STALL_NS: u64 = 30 * SECOND;
 /// The maximum number of unanswered requests per connection. A session has at most one, but
 /// sessions may share a connection.
 pub(crate) const REQUESTS_PER_CONNECTION: usize = 64;
-/// The maximum number of requests without a session that a ledger client may have in flight. The next constant limits
-/// their bytes.
+/// The maximum number of requests without a session that a ledger client may have in flight. `SESSIONLESS_BYTES_MAX`
+/// limits their bytes.
 pub(crate) const SESSIONLESS_MAX: usize = 16_384;
 pub(crate) const SESSIONLESS_BYTES_MAX: usize = REQUESTS_PER_CONNECTION * MESSAGE_BYTES_MAX;
 /// The maximum size of a message that joins the sub-requests of several requests without a session.

@@ -50,7 +50,7 @@ pub(super) struct QueuedCall {
     fingerprint: Option<u128>,
     /// True if the call is registered as an original, so that identical later calls wait until it ends.
     pub(super) is_original: bool,
-    /// The pause before the next attempt. The next field is the sum of the earlier pauses.
+    /// The pause before the next attempt. `paused_ns` is the sum of the earlier pauses.
     pause_ns: u64,
     paused_ns: u64,
     /// The results so far, if some events came back unexecuted.

@@ -55,7 +55,9 @@ pub(super) const SESSIONS: usize = 4;
 const SLOW_READ_NS: u64 = 250_000_000;
 
 /// A session counts as stalled when its write is this old. By then a leader knows of a failed site, and defers the
-/// writes that would wait for it. The next constant limits the stalled sessions.
+/// writes that would wait for it.
+///
+/// `STALLED_MAX` limits the number of stalled sessions.
 const STALLED_NS: u64 = 2_000_000_000;
 const STALLED_MAX: usize = 2 * SESSIONS;
 

@@ -15,7 +15,7 @@ use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
 use crate::service::ledger_client::call::QueuedCall;
 use crate::service::ledger_client::dispatcher::{Outgoing, SESSIONS, body_of};
 
-/// A request counts against the window until it is this old. The next constant is the window's size in bytes.
+/// A request counts against the window until it is this old. `WINDOW_BYTES` is the window's size in bytes.
 const YOUNG_NS: u64 = 250_000_000;
 const WINDOW_BYTES: usize = SESSIONS * MESSAGE_BYTES_MAX;
 

@@ -518,7 +518,7 @@ impl Work {
                         crc,
                     } => {
                         if let Route::Demanding(demands) = &mut self.route {
-                            // A probe and a cancellation carry the id of their read as their number.
+                            // In a probe or a cancellation, `number` is the id of the read.
                             let id = if matches!(head.group, PROBE | CANCEL) {
                                 head.number
                             } else {

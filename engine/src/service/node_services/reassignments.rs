@@ -125,7 +125,7 @@ async fn repair(
         .await
         .ok()?;
     let local = Listing::decode(&local)?;
-    // A repeated split may share fewer files than the original. The parent tells group 0, and that tells the others.
+    // A repeated split may share fewer files than the original. The parent tells group 0, which tells the rest.
     if published.sharing_at_most(&local.published).is_some() {
         take(calls, 0, Step::ShareLess, &local.published).await;
     } else if local.published.sharing_at_most(published).is_some() {

@@ -85,8 +85,8 @@ fn a_lost_object_of_any_kind_is_repaired_in_a_busy_and_in_an_idle_cluster() {
                 false => flip(&mut cluster, &name),
             }
             assert!(!is_restorable(&mut cluster), "{name}");
-            // If a restore can do without the lost object, the repair waits for the next restore point, which an idle
-            // cluster does not make.
+            // Wait for several periods. If a restore can do without the lost object, an idle cluster repairs that
+            // object only at its next restore point.
             cluster.pass(9 * PERIOD, busy);
             let report = cluster.report();
             assert!(is_restorable(&mut cluster), "{name}: {report:?}");

@@ -24,8 +24,8 @@ use crate::service::coordinator::id_checks::{IdCheck, Round};
 use crate::service::coordinator::plan::{self, PlannedRequest};
 use crate::service::gateway::route::Correction;
 
-/// How often a request waits at most for a claim in a group with a lower number. The next constant is the length of the
-/// first wait.
+/// The maximum number of times that a request waits for a claim in a lower-numbered group. `WAIT_NS` is the length of
+/// the first wait.
 const WAITS_MAX: u32 = 4;
 const WAIT_NS: u64 = 2_000_000;
 

@@ -93,7 +93,7 @@ fn writes_to_a_silent_group_take_no_further_session_until_it_answers() {
 
     let mut dispatcher = with_sessions();
     dispatcher.silent_groups.directory = Some(ledger::directory::Directory::new(2).into());
-    // Turn off the check of unique ids, because it would make every transfer depend on all groups.
+    // Exempt numeric ids from the uniqueness check, because that check makes a transfer depend on all groups.
     dispatcher.silent_groups.unique_ids = ledger::id_check::UniqueIds::Names;
     let pay = |dispatcher: &mut Dispatcher, id, ledger| {
         let transfer = ledger::transfer::Transfer::new(id, ledger, 1);

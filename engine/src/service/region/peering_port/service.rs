@@ -28,7 +28,8 @@ use crate::service::region::peering_port::shares::Shares;
 const WAITING_PER_REGION: usize = 256;
 /// The number of batches with the same group and operation that may be in flight, if the cluster has several groups.
 ///
-/// The next constant applies to a cluster with one group. That is usually a decision cluster, whose commits are slow.
+/// `BATCHES_PER_KIND_ONE_GROUP` applies to a cluster with one group. That is usually a decision cluster, whose commits
+/// are slow.
 const BATCHES_PER_KIND: usize = 3;
 const BATCHES_PER_KIND_ONE_GROUP: usize = 7;
 /// The minimum delay between a payment's reservation and its commit decision, if the payee's region has voted directly.

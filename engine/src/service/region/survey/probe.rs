@@ -90,7 +90,7 @@ struct Record {
     at: Time,
     report: Option<Arc<RegionReport>>,
     trips: VecDeque<u64>,
-    /// The last error. The next field says whether the most recent request failed.
+    /// The last error. `has_failed` says whether the most recent request failed.
     error: String,
     has_failed: bool,
 }
