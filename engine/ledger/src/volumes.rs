@@ -1,4 +1,4 @@
-//! The ledger's part in its old history, whose index volumes, page cache and upkeep are those of
+//! The ledger-specific code for reading old history. The index volumes, the page cache and their maintenance are in
 //! [`journal::volumes`].
 
 pub(crate) mod old_chapter;

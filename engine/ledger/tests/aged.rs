@@ -1,9 +1,8 @@
 //! A replica that keeps old history out of memory, together with the disk, the store and the log
 //! that its shard would have.
 //!
-//! It gets the same commands as a ledger that keeps everything in memory, and must answer like it.
-//! A command is applied some time after its old rows were prefetched, as on a leader with entries
-//! in flight.
+//! It gets the same commands as a ledger that keeps everything in memory, and must give the same answers. A command is
+//! applied some time after its old rows were prefetched, as on a leader with entries in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use rand_core::{Rng, SeedableRng};
 
 use crate::commands::{apply, attach_next, take_snapshot};
 
-/// The number of rounds of background work after which something that waits counts as stuck.
+/// A test fails as stuck if it has waited for this many rounds of background work.
 const ROUNDS_MAX: usize = 100_000;
 
 struct Entry {
@@ -32,7 +31,7 @@ struct Entry {
     payload: Vec<u8>,
 }
 
-/// A request was refused, because the old history that it needs is out of reach.
+/// The error for a request that was refused because the old history that it needs is unavailable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Busy;
 
@@ -52,7 +51,7 @@ pub(crate) struct Aged {
     pub(crate) is_store_away: bool,
     /// True if files in the object store may differ from those that a replica uploads.
     pub(crate) is_store_damaged: bool,
-    /// True once the ledger may answer differently from the one that has lost no rows.
+    /// True once this replica has lost rows, so that its answers may differ from those of the in-memory ledger.
     pub(crate) has_lost_rows: bool,
     /// The first chapter that an older snapshot needs, if the replica keeps one.
     pub(crate) older_first_chapter: Option<u64>,
@@ -117,7 +116,8 @@ impl Aged {
         });
     }
 
-    /// Proposes a command after the entry with the old rows that it needs, and then does a random amount of other work.
+    /// Proposes the old rows that a command needs and then the command itself. Afterwards it does a random amount of
+    /// other work.
     pub(crate) fn propose(&mut self, time: u64, operation: u8, payload: &[u8]) -> Result<(), Busy> {
         self.resume(time, operation, payload, None)
     }

@@ -1,4 +1,4 @@
-//! Tests that the ledger finds an account row that has changed without a write.
+//! Tests that the ledger detects a corrupted account row.
 
 use std::sync::Arc;
 

@@ -367,7 +367,7 @@ impl Ended {
 }
 
 const EVENTS_PER_WORLD: usize = 1_500;
-/// These events suffice to meet every status.
+/// This many events are enough for every status to occur.
 const EVENTS_BY_DEFAULT: u64 = 90_000;
 
 /// A command that was applied, recorded so that it can be replayed.
@@ -418,7 +418,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
         2_000_000_000
     };
     if is_upgraded {
-        // A third of these runs are at level 5, whose entries a replay must execute as they were.
+        // A third of these runs are at format level 5, because a replay must still execute such entries as before.
         world.upgrade(if seed.is_multiple_of(3) {
             SAFE_RETRIES_LEVEL
         } else {

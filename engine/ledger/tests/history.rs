@@ -257,9 +257,10 @@ impl Pair {
     }
 }
 
-/// A top-tier index covers 16 x 32 x 32 rows here. The history is long enough for three: one in a
-/// single file, one in parts, and one in sparse parts that merges both full and sparse tier-1
-/// indexes.
+/// A top-tier index covers 16 x 32 x 32 rows here. The history is long enough for three of them. The first is a single
+/// file, and the second is split into parts.
+///
+/// The third has sparse parts, and merges both full and sparse tier-1 indexes.
 #[test]
 fn nothing_shows_of_history_out_of_memory() {
     compare_long_history(1, false);

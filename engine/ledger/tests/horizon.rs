@@ -20,7 +20,7 @@ pub(crate) const VOLUME: u64 = 8 * LIMITS.chapter_rows as u64;
 
 pub(crate) const MIB: usize = 1 << 20;
 
-/// A replica, the generator of its transfers, and all requests that it has got.
+/// A replica, the generator of its transfers, and all requests that the replica has received.
 pub(crate) struct Life {
     pub(crate) aged: Aged,
     pub(crate) past: Past,
@@ -51,7 +51,7 @@ impl Life {
         self.aged.propose(self.time, CREATE_TRANSFERS, body)
     }
 
-    /// Sends new transfers until there are this many, and repeats and reads old ones in between.
+    /// Sends new transfers until this many exist. In between, it retries and looks up old transfers.
     pub(crate) fn live(&mut self, transfers: u128) {
         while self.past.next < transfers {
             let count = 1 + self.past.below(30) as usize;
@@ -170,7 +170,7 @@ fn a_short_statement_does_not_load_the_older_chapters_of_its_account() {
     let before = life.aged.report().disk_reads;
     let reply = (life.aged).compare_query(GET_ACCOUNT_TRANSFERS, filter.as_bytes());
     assert_eq!(reply, Ok(2 * size_of::<Transfer>()));
-    // Most of the reads are for the volumes on the way to the newest of the 56 chapters.
+    // Most of the reads go to the index volumes that lead to the newest of the 56 chapters.
     let reads = life.aged.report().disk_reads - before;
     assert!((1..=20).contains(&reads), "{reads}");
 }
@@ -311,7 +311,8 @@ fn a_replica_that_takes_over_old_history_evicts_the_chapters_that_it_has_in_betw
     }
 }
 
-/// The tables are fetched if the store has them, and are otherwise made from the snapshot's chapters.
+/// The tables of the index volumes are fetched if the object store has them, and are otherwise rebuilt from the
+/// snapshot's chapters.
 #[test]
 fn a_new_replica_gets_the_indexes_of_the_volumes_that_its_older_snapshot_holds() {
     for has_stored_tables in [true, false] {

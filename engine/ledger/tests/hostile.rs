@@ -84,8 +84,8 @@ pub(crate) fn check_instruction(input: &[u8]) {
     assert_eq!(ledger.digest(), before, "a query changes nothing");
     let applied = apply(&mut ledger, 10_000_000_000, *operation, body);
     if admitted.is_err() {
-        // Only the leader knows which rows it has searched for, so a replica applies every accepted
-        // loss that it can parse. The digest counts that entry like any other.
+        // Only the leader knows which rows it has searched for. So a replica applies every request to accept a loss
+        // that it can parse. The digest counts that entry like any other.
         let (_, operation, records) = caller::split(*operation, body);
         let is_loss = operation == operation::ACCEPT_LOSS
             && records.len().is_multiple_of(size_of::<LostRows>());

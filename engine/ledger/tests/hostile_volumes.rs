@@ -1,6 +1,6 @@
-//! The check, shared by a property test and a fuzz target, that corrupt files of old history cause no
-//! panic. The index volumes' head files get valid checksums, so that the damage reaches the code behind
-//! the checksum tests.
+//! Checks that corrupt files of old history cause no panic. A property test and a fuzz target share this check.
+//!
+//! The index volumes' head files get valid checksums, so that the damage reaches the code behind the checksum tests.
 
 use ledger::account::Account;
 use ledger::change::ChangesFilter;

@@ -20,7 +20,7 @@ use crate::horizon::{Life, MIB, rising};
 
 const ROWS: u128 = 8_000;
 
-/// Returns a ledger with many accounts, of which each thousandth has the same user data.
+/// Returns a ledger with many accounts. Every thousandth account has the same user data.
 fn bank() -> Ledger {
     let limits = Limits {
         chapter_rows: 1_024,
@@ -45,7 +45,7 @@ fn account(id: u128) -> Account {
     }
 }
 
-/// Returns transfers of which each thousandth debits account 7.
+/// Returns transfers. Every thousandth transfer debits account 7.
 fn payments(first: u128) -> Vec<Transfer> {
     let payment = |id| Transfer::new(id, 1, 1).between(1 + id % 1_000, ROWS);
     Vec::from_iter((first..first + ROWS).map(|id| payment(id).with_amount(1)))
@@ -125,7 +125,8 @@ fn open_holds_are_found_without_a_scan_while_their_slots_are_reused() {
     assert!(newest(&mut ledger).1 < 100);
 }
 
-/// Returns the filters for all changes from a number on, and for those of one account.
+/// Returns two filters for the changes from this sequence number on. One selects all changes, and the other only those
+/// of one account.
 fn filters(number: u64, id: u128) -> [ChangesFilter; 2] {
     let mut all = ChangesFilter::new_zeroed();
     (all.number_min, all.limit) = (number.into(), 2_000.into());

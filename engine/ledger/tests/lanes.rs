@@ -87,7 +87,7 @@ fn skipped_nanoseconds_are_not_the_groups_time() {
     assert!((SECOND - SECOND / 20..=SECOND).contains(&ledger.time()));
 }
 
-/// Returns how many timestamps occur again when each group takes 200 of them, all beginning at this time.
+/// Lets each group assign 200 timestamps, starting at this time, and returns the number of duplicates.
 fn repetitions(groups: &mut [Ledger], time: u64) -> usize {
     // These events fail, and each uses a timestamp all the same.
     let events = vec![Account::new(0, 0, 0); 200];

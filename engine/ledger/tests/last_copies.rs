@@ -1,5 +1,5 @@
-//! Tests that old rows leave the disk only after their copy in the object store is verified, that the
-//! store is repaired, and that a loss which cannot be repaired is reported and can be accepted.
+//! Tests that old rows leave the disk only after their copy in the object store is verified. Also tests that the store
+//! is repaired, and that a loss beyond repair is reported and can be accepted.
 
 use std::ops::Range;
 
@@ -74,7 +74,7 @@ fn count(life: &mut Life, first: u64, last: u64) -> Result<u64, Busy> {
     Ok((reply.len() / size_of::<Transfer>()) as u64)
 }
 
-/// Lets the search for lost rows end, and returns the losses that it has found.
+/// Runs the search for lost rows to its end, and returns the losses that it has found.
 fn found(life: &mut Life) -> Vec<LostRows> {
     life.aged.pass(8_000);
     query_losses(life)
@@ -184,7 +184,7 @@ fn a_replica_that_crashed_after_an_eviction_and_fell_behind_evicts_its_old_chapt
     let mut crashed = life.aged.disk.clone();
     crashed.insert(PROGRESS_FILE, saved);
 
-    // The replica returns with the chapters of a peer's snapshot.
+    // The replica restarts with the chapters of a peer's snapshot.
     pay(&mut life, 6 * VOLUME..20 * VOLUME);
     let needed = life.aged.needed_chapters();
     life.aged.disk.retain(|file, _| needed.contains(file));

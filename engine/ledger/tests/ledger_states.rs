@@ -59,7 +59,7 @@ fn send(ledger: &mut Ledger, events: &Events) -> &'static str {
     (of_details.or(result.transfer_status().map(|status| status.name()))).expect("a status")
 }
 
-/// Prepares these events as the part of a transaction, which stays open.
+/// Prepares these events as this group's part of a transaction, and leaves the transaction open.
 fn reserve(ledger: &mut Ledger, flags: u16, events: &[u8]) {
     let mut context = Context::default();
     context.fingerprint.set(7);

@@ -46,7 +46,7 @@ fn a_malformed_command_in_the_log_changes_nothing() {
     world.create_accounts(&["account 1"]);
     let before = world.ledger.digest();
     for operation in 0..=255_u8 {
-        // The setting of unique ids is one byte.
+        // The body of `set_unique_ids` is one byte, so its shortest invalid body has two.
         let least = 1 + usize::from(operation == operation::SET_UNIQUE_IDS);
         for bytes in [least, 15, 63, 127, 129] {
             let body = vec![1; bytes];

@@ -1,5 +1,5 @@
-//! Tests that a ledger's memory does not grow with its history, and that transfers with increasing
-//! ids never read that history. Also tests that it lends its rows to the writers of chapters.
+//! Tests that a ledger's memory does not grow with its history, and that transfers with increasing ids never read that
+//! history. Also tests that the ledger shares its rows with chapter writers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,8 +18,8 @@ use crate::history::scattered;
 
 const BATCH: u128 = 1024;
 
-/// The number of rows that one tier-1 chapter covers. Memory use is compared only at multiples of
-/// it, where the ledger is in the same phase.
+/// The number of rows that one tier-1 chapter covers. Memory use rises and falls with this period, so it is compared
+/// only at multiples of this number.
 const ROUND: usize = 1024 * 32;
 
 fn apply(ledger: &mut Ledger, operation: u8, payload: &[u8]) {
@@ -86,8 +86,7 @@ fn a_ledger_does_not_grow_with_its_history() {
     for id_of in kinds {
         let per_transfer =
             |(before, after): (usize, usize)| (after as f64 - before as f64) / (6 * ROUND) as f64;
-        // Only the bookkeeping per chapter grows. Here 1,024 rows share it, and by default 65,536
-        // do.
+        // Only the bookkeeping per chapter grows. A chapter has 1,024 rows here, and 65,536 by default.
         let attaching = per_transfer(grow(1024, id_of));
         assert!(attaching < 2.0, "{attaching} bytes for each transfer");
         let keeping = per_transfer(grow(0, id_of));

@@ -1,4 +1,4 @@
-//! Tests that transfers have the same effects on the short path as when they are executed one by one.
+//! Tests that transfers have the same effects on the fast path (`short_path`) as when they are executed one by one.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::AccountFilter;
@@ -22,7 +22,7 @@ fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<
     execute(ledger, command(index, index << 24, operation, payload))
 }
 
-/// Returns a transfer for the short path. One in ten is altered to be a special case.
+/// Returns a transfer that suits the fast path. One in ten is altered to be a special case.
 fn transfer(id: u128, accounts: u64, random: &mut ChaCha8Rng) -> Transfer {
     let [from, to] = [(); 2].map(|()| u128::from(1 + random.next_u64() % accounts));
     let (mut one, back) = (
@@ -84,7 +84,7 @@ fn mix(events: &mut [Transfer], holds: &mut Vec<u128>, random: &mut ChaCha8Rng) 
     }
 }
 
-/// Returns the request with this number. Its ids are the next ones after `next`, or derived from them.
+/// Returns the request with this number. Its ids count up from `next`, or are derived from that counter.
 fn request(
     index: u64,
     next: &mut u128,

@@ -25,7 +25,7 @@ use crate::commands::{command, execute, query, records, reply_to, restore_pieces
 
 const NAME: &[u8] = b"Erika Mustermann";
 const SECRET: &[u8; 15] = b"a client secret";
-/// The accounts have the ids from 1 to this one, and belong to the ledgers 1 and 2 in turn.
+/// The number of accounts. Their ids count from 1, and they alternate between the ledgers 1 and 2.
 const ACCOUNTS: u128 = 12;
 
 const fn ledger_of(account: u128) -> u32 {
@@ -83,7 +83,8 @@ fn replacement(id: u128, text: &[u8], client: u8) -> Vec<u8> {
     events.bytes
 }
 
-/// Returns whether a redactor would zero a key of this account in any replacement at `index` of a group's log.
+/// Returns whether the redactor would zero this account's key if the entry at `index` of a group's log replaced the
+/// account's attachment.
 fn covers(redactor: &dyn Redactor, group: u64, index: u64, owner: u128) -> bool {
     let key = KeyPlace {
         owner,
@@ -126,7 +127,7 @@ fn redacted_snapshot(redactor: &dyn Redactor, group: u64, snapshot: &[u8]) -> Ve
     out
 }
 
-/// A log entry, and what applying it has led to.
+/// A log entry, and the results of applying it.
 struct Applied {
     time: u64,
     operation: u8,
@@ -447,7 +448,7 @@ fn an_attachment_without_a_secret_is_refused_and_stays_out_of_the_log() {
     assert_eq!(status, Some(PutStatus::MalformedDetails));
 }
 
-/// Returns the number of keys that the log has of the account 1, before and after its redaction.
+/// Returns how many of account 1's encryption keys the log contains, before and after its redaction.
 fn count_keys(group: &Group) -> [usize; 2] {
     let mut all = Redaction::default();
     all.add(0, &Directory::new(1), &erasures(&group.ledger));

@@ -46,7 +46,7 @@ struct State {
     changes: Vec<ChangeEvent>,
     /// True once the rules of format level 5 apply.
     has_safe_retries: bool,
-    /// The last closed time of each ledger.
+    /// For each ledger, the time up to which its period is closed.
     closed: BTreeMap<u32, u64>,
 }
 

@@ -29,7 +29,7 @@ fn state(ledger: &mut Ledger, operation: u8, body: &[u8]) -> (State, u32) {
     (state, answer.status.get())
 }
 
-/// Asks for a reservation, which a request without a context gets at every level.
+/// Sends a reserve request without a context, which creates a reservation at every format level.
 fn reserve(ledger: &mut Ledger, event: Transfer) -> (State, u32) {
     let head = Reserve {
         number: NUMBER.into(),
@@ -43,8 +43,8 @@ fn reserve(ledger: &mut Ledger, event: Transfer) -> (State, u32) {
     )
 }
 
-/// Returns a ledger that was asked to reserve the event at format level 4 and was then upgraded, together with its
-/// answer.
+/// Returns a ledger that was asked to reserve the event at format level 4 and was then upgraded. It also returns the
+/// answer to that request.
 fn risen_after(event: Transfer) -> (Ledger, (State, u32)) {
     let mut ledger = Ledger::new(ROOMY).expect("sound limits");
     ledger.raise(SPARSE_LEVEL);

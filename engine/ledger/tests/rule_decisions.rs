@@ -118,8 +118,8 @@ impl SeededRandom {
         Total::new(of, per, calendar, most.into())
     }
 
-    /// Generates a random rule for this position in the rules file. Its total usually has the kind
-    /// `first_kind` plus that position.
+    /// Generates a random rule for this position in the rules file. The kind of its total is usually `first_kind` plus
+    /// that position.
     fn rule(&mut self, index: u64, first_kind: u64) -> Rule {
         let (mut rule, fields) = (Rule::default(), Field::ALL.map(|(_, field)| field));
         (rule.name, rule.when) = (format!("rule {index}"), self.conditions());
@@ -129,7 +129,8 @@ impl SeededRandom {
         );
         match self.below(8) {
             _ if index < 4 => {
-                // Most versions of the rules define this total as the last did, so that the amounts counted so far stay.
+                // Most versions define this total like the previous version, so that the amounts counted so far are
+                // kept.
                 let kind = if self.once_in(4) {
                     self.below(first_kind + 4)
                 } else {

@@ -18,7 +18,7 @@ use rules::trail::Subject;
 pub(crate) const SECOND: u64 = 1_000_000_000;
 pub(crate) const DAY: u64 = 86_400 * SECOND;
 
-/// The last day of summer time in Berlin in 2024, counted from the epoch. No other zone occurs.
+/// The last day of summer time in Berlin in 2024, counted from the epoch. The tests use no other time zone.
 pub(crate) const SUMMER_ENDS: u64 = 20_023;
 
 /// The key of one contribution to a customer's sum: the number of the rule's table of sums, the

@@ -260,10 +260,12 @@ impl Bank {
     }
 }
 
-/// The reads that the next test leaves out. Its ledger has no rules or splits, so the reads about them
-/// would find nothing. `trace_payment` and the checks of ids show the newest states, and need not
-/// reflect a single instant. `lookup_details` and `get_open_holds` show each result as it is when they reach it.
-/// `get_cut` shows an instant that its request names.
+/// The reads that the next test leaves out. That test's ledger has no rules or splits, so the reads about them would
+/// find nothing.
+///
+/// `trace_payment` and the checks of ids show the newest states, and need not reflect a single instant.
+/// `lookup_details` and `get_open_holds` show each result as it is when they reach it. `get_cut` shows an instant that
+/// its request names.
 const LEFT_OUT: [u8; 17] = [
     op::GET_CUT,
     op::LOOKUP_DETAILS,
@@ -370,7 +372,7 @@ fn a_step_of_a_search_that_finds_nothing_reads_a_bounded_number_of_rows() {
         query.user_data_32 = 7.into();
         let mut of_code = query;
         of_code.code = 9.into();
-        // The index of accounts does not tell ledger 128 from ledger 1.
+        // The skip index of accounts cannot distinguish ledger 128 from ledger 1.
         (query.user_data_32, query.ledger) = (0.into(), 128.into());
         for (operation, body) in [
             (op::GET_ACCOUNT_TRANSFERS, account.as_bytes()),

@@ -54,8 +54,8 @@ fn with_ids(pair: &Pair, tier: u32) -> String {
 
 #[test]
 fn ids_that_rise_are_in_no_upper_index_though_they_overtake_each_other() {
-    // The ids decrease within each run of a hundred rows, which spans seven or eight chapters. That is
-    // just little enough disorder for the ids to count as increasing.
+    // The ids decrease within each run of a hundred rows, which spans seven or eight chapters. With this much disorder,
+    // the ids only just count as increasing.
     let pair = lived(|nth| 2 * (nth / 100 * 100 + 100 - nth % 100), 16, 25_000);
     assert!(!with_ids(&pair, 1).contains('i'));
     assert_eq!(with_ids(&pair, 3), "-".repeat(32));

@@ -21,7 +21,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::commands::{attach_due, command, execute, query, reply_to};
 
-/// The accounts have the ids from 1 to this one, and belong to the ledgers 1 and 2 in turn.
+/// The number of accounts. Their ids count from 1, and they alternate between the ledgers 1 and 2.
 const ACCOUNTS: u128 = 4_000;
 
 const fn ledger_of(account: u128) -> u32 {
@@ -135,7 +135,7 @@ fn each_group_keeps_its_own_accounts_with_their_holds_and_limits() {
         &next.encode(Step::Propose as u8),
     );
     apply(&mut parent, op::REASSIGN, &next.encode(Step::Release as u8));
-    // The snapshot must not notice that the accounts are removed meanwhile.
+    // The snapshot must be unaffected by the removal of accounts while it is written.
     parent.begin_snapshot();
     apply(&mut parent, op::PULSE, &[]);
     let mut child = loaded(&mut parent, 1);
@@ -211,8 +211,8 @@ fn no_chain_is_validated_behind_one_that_may_get_another_attempt() {
         ]
         .concat()
     };
-    // Each request has another chain before chain 4. Chain 4 must wait behind a voided chain, and behind
-    // one whose ledger has moved, but not behind a valid one.
+    // In each request, a different chain comes before chain 4. Chain 4 must wait behind a voided chain, and behind one
+    // whose ledger has moved, but not behind a valid one.
     let states = [(1, 11), (2, 12), (3, 11)].map(|earlier| {
         let reply = apply(
             &mut ledger,

@@ -1,4 +1,5 @@
-//! Tests that the bounds on an account's value dates give exact balances and pages, from few of its transfers.
+//! Tests that the bounds on an account's value dates give exact balances and pages, while only a few of its transfers
+//! are read.
 
 use std::ops::RangeInclusive;
 
@@ -44,7 +45,7 @@ impl Bank {
         Self { ledger, lines }
     }
 
-    /// Books a transfer for each value date, where 0 stands for none. Each seventh is only a hold.
+    /// Books a transfer for each value date, where 0 means no value date. Every seventh transfer is pending.
     fn book(&mut self, now: u64, dates: impl Iterator<Item = u64>) {
         for part in Vec::from_iter(dates).chunks(2_000) {
             let (mut events, first) = (Events::default(), self.lines.len() as u128 + 1);
@@ -95,8 +96,10 @@ impl Bank {
         parts.flatten().copied().collect()
     }
 
-    /// Checks the balance at a time and the pages on both sides of it, among the transfers that were booked until
-    /// `until`. Returns the most transfers that one of the three has read.
+    /// Checks the balance at a time, the page before that time and the page after it. Only transfers that were booked
+    /// up to `until` count.
+    ///
+    /// Returns the highest number of transfers that one of these three reads has visited.
     fn check(&self, time: u64, until: u64) -> usize {
         let dates = self.dates();
         let known = self.lines.iter().filter(|one| one.booked <= until);

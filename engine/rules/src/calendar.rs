@@ -39,13 +39,12 @@ pub struct Calendar {
     pub every: Every,
     /// The month in which a year begins, from 1 to 12.
     pub month: u8,
-    /// The day of the month on which a month or a year begins. For a week it is the day of the week,
-    /// from 1 for Monday.
+    /// The day of the month on which a month or a year begins. For a week it is the day of the week, where 1 is Monday.
     pub day: u8,
-    /// The local time of day at which a period begins, in seconds after midnight. For a rolling sum it
-    /// is the length of the time that the sum covers.
+    /// The local time of day at which a period begins, in seconds after midnight. For a rolling sum it is the length of
+    /// the window, in seconds.
     pub seconds: u32,
-    /// The number of seconds by which local time is ahead of UTC, unless there is a zone.
+    /// The number of seconds by which local time is ahead of UTC. It applies only if there is no time zone.
     pub offset_seconds: i32,
     /// The time zone. rkyv skips this field, and an encoded policy stores it separately.
     #[rkyv(with = Skip)]

@@ -20,10 +20,10 @@ pub struct Facts {
     pub ledger: u32,
     /// The transfer's code.
     pub code: u16,
-    /// True if the transfer is pending, so that another one must post it.
+    /// True if the transfer is pending, so that a later transfer must post it.
     pub is_pending: bool,
-    /// The debit account. For an outgoing transfer (one sent to another region) it is the *payer*: the
-    /// account debited by the first local transfer of the same linked chain.
+    /// The debit account. If the transfer is sent to another region (an *outgoing* transfer), this is the *payer*,
+    /// which is the debit account of the chain's first local transfer.
     pub debit: Party,
     /// The credit account. For an outgoing transfer only its id is known.
     pub credit: Party,

@@ -16,7 +16,7 @@ use crate::rights::Right;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Flaw {
-    /// The policy has too few or too many approvers, or two with one name or key.
+    /// The policy has too few or too many approvers, or two approvers share a name or a key.
     #[error(
         "a file needs {APPROVERS_MIN} to {APPROVERS_MAX} approvers with different keys, because nothing can replace a lost key; `quorate rules key` makes one"
     )]
@@ -53,8 +53,8 @@ pub enum RuleFlaw {
     /// The rule requires the same field to be both filled and empty.
     #[error("it wants {0} both filled and empty; remove one of the two")]
     FilledAndEmpty(&'static str),
-    /// A rule for outgoing transfers uses a setting that would need to see an account or a pending
-    /// transfer in the remote region.
+    /// A rule for outgoing transfers uses a setting that cannot be checked here, because the check needs an account or
+    /// a pending transfer in the remote region.
     #[error(
         "`{0}` cannot apply to outgoing transfers, whose accounts are in another region; remove it"
     )]
@@ -64,16 +64,16 @@ pub enum RuleFlaw {
         "`payer_ledgers` needs `outgoing = true`; for transfers of this region write `ledgers`"
     )]
     OnlyForOutgoing,
-    /// A rule depends on `clients`, but this demand is checked on stored transfers, which do not record
-    /// their client.
+    /// A rule depends on `clients`, but also has this setting, which is checked on stored transfers. Stored transfers
+    /// do not record their client.
     #[error(
         "`{0}` cannot depend on `clients`, because a stored transfer does not name its client; use a code instead"
     )]
     NotByClient(&'static str),
-    /// The rule exceeds the file's limit on the number of rules.
+    /// With this rule, the file has too many rules.
     #[error("a file has at most {RULES_MAX} rules; join rules that have the same demands")]
     TooMany,
-    /// The rule exceeds this ledger's limit on the number of rules.
+    /// With this rule, too many rules apply to this ledger.
     #[error(
         "ledger {0} would have more than {LEDGER_RULES_MAX} rules; name `ledgers` in the rules that need not apply to it"
     )]
@@ -159,7 +159,7 @@ impl Policy {
         Ok(())
     }
 
-    /// Repeats the checks of single values that the parser of rule files makes.
+    /// Checks the policy's individual values, as the parser of rule files does.
     fn is_well_formed(&self) -> bool {
         let clients = self.clients.as_deref().unwrap_or_default();
         let has_ledgers = |one: &crate::rights::Rights| {

@@ -1,7 +1,7 @@
 //! Decides whether a policy (a compiled file of rules) allows a transfer. A rule's *total* is its limit
 //! on the sum of one customer's transfers in a period.
 //!
-//! - All matching rules apply, and the first in the file that refuses is reported.
+//! - All matching rules apply, and if several refuse the transfer, the first in the file is reported.
 //! - The judge keeps no sums. Its caller supplies a customer's sum so far, and adds the allowed
 //!   transfers to it.
 
@@ -23,8 +23,8 @@ use crate::policy::{Conditions, Policy, Rule};
 use crate::rights::Right;
 use crate::trail::Refusal;
 
-/// Bit masks of the account marks (labels such as `frozen`) that a rule's `when` and `unless` name, for
-/// the debit and for the credit account.
+/// Bit masks of the marks (labels such as `frozen`) in a rule's `when` and `unless` clauses. Each clause has one mask
+/// for the debit account and one for the credit account.
 pub(crate) type MarkBits = [[u32; 2]; 2];
 
 /// The reason why an event was refused.
@@ -66,15 +66,14 @@ pub struct Objection {
     pub cause: Cause,
 }
 
-/// The result for an allowed transfer: the totals in which it counts, and the number of sites that must
-/// store it.
+/// The result for an allowed transfer: the totals that include it, and the number of sites that must store it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Allowed {
-    /// The number of sites that must have the transfer before it is answered.
+    /// The number of sites that must store the transfer before the client gets its reply.
     pub sites: u8,
-    /// The indexes of the rules in whose totals the transfer counts, packed in 16 bits each from the
-    /// lowest bits up. An array would be written in parts and read whole, which stalls the processor.
+    /// The indexes of the rules whose totals include the transfer. Each index takes 16 bits, starting at the lowest
+    /// bits. An array would be written in parts and read whole, which stalls the processor.
     totals: u64,
     count: u8,
 }
@@ -82,7 +81,7 @@ pub struct Allowed {
 const _: () = assert!(LEDGER_TOTALS_MAX * 16 <= u64::BITS as usize);
 
 impl Allowed {
-    /// Returns the indexes of the rules in whose totals the transfer counts.
+    /// Returns the indexes of the rules whose totals include the transfer.
     #[inline]
     pub fn totals(&self) -> impl Iterator<Item = usize> + use<> {
         let totals = self.totals;
@@ -90,8 +89,8 @@ impl Allowed {
     }
 }
 
-/// A cache of the rules that apply to the previous transfer's ledger. It belongs to one judge and
-/// one caller.
+/// A cache of the rules that apply to the previous transfer's ledger. It may be used with only one judge and one
+/// caller.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Memo(Option<(u32, usize, Met)>);
 
@@ -99,7 +98,8 @@ pub struct Memo(Option<(u32, usize, Met)>);
 pub struct Judge {
     policy: Policy,
     marks: Vec<MarkBits>,
-    /// The first ledger of each interval of ledgers that have the same rules.
+    /// The ledger numbers are divided into intervals within which the same rules apply. This has the first ledger of
+    /// each interval.
     starts: Vec<u32>,
     /// The bit masks that find the matching rules, for each interval of ledgers. They are built on
     /// first use.
@@ -220,8 +220,8 @@ impl Judge {
         (ledger, interval, masks.of_caller(rules, caller))
     }
 
-    /// Judges a single-phase, pending or outgoing transfer. `used` returns what the customer has used
-    /// of the total of the rule with this index.
+    /// Judges a single-phase, pending or outgoing transfer. `used` takes a rule's index, and returns the customer's sum
+    /// so far under that rule.
     ///
     /// # Errors
     /// Returns the refusal of the first rule that refuses the transfer.
@@ -283,8 +283,10 @@ impl Judge {
         Ok(allowed)
     }
 
-    /// Judges the post of a pending transfer, which `facts` describe with its accounts as they are
-    /// now. Returns the number of sites that must have the post before it is answered.
+    /// Judges the post of a pending transfer. `facts` describes the pending transfer, with the current state of its
+    /// accounts.
+    ///
+    /// Returns the number of sites that must store the post before the client gets its reply.
     ///
     /// # Errors
     /// Returns the refusal of the first rule that refuses the transfer, or that names other clients
@@ -325,8 +327,7 @@ impl Judge {
             {
                 return refuse(Cause::NotEmpty(*field));
             }
-            // Match the rule for any client, because the pending transfer and its post may come from
-            // different ones.
+            // Match the rule for any client, because the pending transfer and its post may come from different clients.
             if let Some(field) = rule.total.as_ref().map(|total| total.sum.of)
                 && posts
                 && field.of(stored) > field.of(pending)
@@ -346,7 +347,7 @@ impl Judge {
         holding.find(|rule| facts.is_pending && self.matches_for_somebody(*rule, facts))
     }
 
-    /// Judges a transfer of this region whose chain pays another region.
+    /// Judges a local transfer that is in a chain with a payment to another region.
     ///
     /// # Errors
     /// Fails if a rule holds the transfer, because the remote payee cannot wait for its release.
@@ -355,8 +356,8 @@ impl Judge {
         (self.holding_rule(facts)).map_or(Ok(()), |rule| Err(Objection { rule, cause }))
     }
 
-    /// Zeroes those fields of user data in a refused transfer that a rule's `empty` forbids, so
-    /// that the record of the refusal does not contain them.
+    /// Zeroes each user-data field of a refused transfer that a rule requires to be `empty`, so that the audit record
+    /// of the refusal does not contain the forbidden data.
     pub fn erase_forbidden(&self, refusal: &mut Refusal) {
         for (at, rule) in self.policy.rules.iter().enumerate() {
             // If a right was missing, the accounts were not looked up, so any rule may match.

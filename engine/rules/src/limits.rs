@@ -25,8 +25,8 @@ pub(crate) const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 
 
 /// The number of approvers who must sign a version of the rules.
 pub const SIGNATURES_NEEDED: usize = 2;
-/// The minimum number of approvers. One is spare, because the rules could never be changed again if
-/// too few keys were left.
+/// The minimum number of approvers. It includes one spare approver, because the rules could never be changed again if
+/// too many keys were lost.
 pub(crate) const APPROVERS_MIN: usize = SIGNATURES_NEEDED + 1;
 /// The maximum number of approvers, and of signatures on a version of the rules.
 pub const APPROVERS_MAX: usize = 32;

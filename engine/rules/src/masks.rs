@@ -1,8 +1,9 @@
-//! Finds the rules that match a transfer by intersecting bit masks, in a time that does not depend
-//! on their number.
+//! Finds the rules that match a transfer by intersecting bit masks. The time for this does not depend on the number of
+//! rules.
 //!
-//! Each of a ledger's rules has one bit. For every condition there is a pair of masks: the rules
-//! whose `when` the transfer's value meets, and the rules whose `unless` it meets.
+//! Each of a ledger's rules has one bit. For each kind of condition, the transfer's value selects a pair of masks. The
+//! first mask has the rules whose `when` clause accepts that value, and the second has the rules whose `unless` clause
+//! accepts it.
 
 use std::ops::BitAnd;
 
@@ -13,7 +14,8 @@ use crate::judge::MarkBits;
 use crate::numbers::{Numbers, intervals};
 use crate::policy::{Conditions, Rule};
 
-/// The rules whose `when` is met so far, and those whose `unless` is.
+/// Two masks: the rules whose `when` clause the transfer meets so far, and the rules whose `unless` clause it meets so
+/// far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Met([u64; 2]);
 
@@ -40,7 +42,7 @@ impl Met {
     }
 }
 
-/// The masks for every value of a 16-bit code, in a two-level table whose equal pages are shared.
+/// The masks for every value of a 16-bit code. They are in a two-level table, in which identical pages are stored once.
 struct Codes {
     page_of: [u16; 256],
     pages: Vec<[u16; 256]>,
@@ -134,8 +136,8 @@ pub(crate) struct Masks {
     ledger: Met,
     codes: [Codes; 3],
     marks: [Marks; 2],
-    /// All values of `amount_above` in ascending order, and the masks for an amount that is above
-    /// none, one, two and so on of them.
+    /// All values of `amount_above` in ascending order. The next field has the masks for an amount that exceeds none of
+    /// these thresholds, one of them, two of them, and so on.
     thresholds: Vec<u128>,
     above: Vec<Met>,
     /// For each bit length, the number of thresholds with fewer bits. The search for an amount of
@@ -180,7 +182,7 @@ impl Masks {
         }
     }
 
-    /// Returns the masks for the ledger and a caller, which are the same for many transfers.
+    /// Returns the masks that depend only on the ledger and the caller. They are the same for many transfers.
     pub(crate) fn of_caller(&self, all: &[Rule], caller: &Caller) -> Met {
         if !self.names_clients {
             return self.ledger;

@@ -7,8 +7,9 @@
 //! - Format 2 is for a policy that needs the cluster's format level 6. It has the count of the policy's
 //!   sums as a little-endian u16, then a [`Zone`] for each sum (all zeros if the sum has none), and
 //!   then the rkyv archive.
-//! - Format 3 is for a policy that lets attachments leave the region, and needs level 6 too. It has a
-//!   little-endian u32, an rkyv archive of that length with the ledgers, and the rest in format 1 or 2.
+//! - Format 3 is for a policy that lets attachments leave the region, and needs level 6 too. It has a length as a
+//!   little-endian u32, and then an rkyv archive of that length with the ledgers to which attachments may go. The rest
+//!   of the policy follows in format 1 or 2.
 //!
 //! A policy is encoded in format 1 whenever possible, so that signatures over that encoding stay valid.
 //! A change to the layout of any type in the rkyv archive needs a new format number, and a reader for
@@ -39,8 +40,8 @@ pub struct Policy {
     pub version: u64,
     /// The time from which the version is valid, in nanoseconds since the Unix epoch.
     pub from: u64,
-    /// The people who may approve the next version, which two of them must sign. The first version is
-    /// signed by two of its own approvers.
+    /// The people who may approve the next version. Two of them must sign it. The first version is signed by two of its
+    /// own approvers.
     pub approvers: Vec<Approver>,
     /// The sites and the object stores that may hold the region's data.
     pub residency: Residency,
@@ -78,7 +79,7 @@ pub struct Rule {
     /// True if the rule matches only transfers that a chain sends to other regions. Otherwise it
     /// matches only transfers of this region.
     pub is_outgoing: bool,
-    /// The conditions that a transfer must all meet.
+    /// The conditions that a transfer must meet in order to match. All of them must hold.
     pub when: Conditions,
     /// The exception. A transfer that meets all of these conditions does not match.
     pub unless: Option<Conditions>,
@@ -93,15 +94,15 @@ pub struct Rule {
     /// The only clients that may post the transfer. Unless the list is empty, the transfer must be
     /// pending.
     pub released_by: Vec<String>,
-    /// The transfers or sums that `quorate rules report` lists. Nodes ignore it.
+    /// Which transfers or sums `quorate rules report` lists for this rule. Nodes ignore this field.
     pub report: Option<Report>,
-    /// The number of sites that must have the transfer before it is answered, or 0.
+    /// The number of sites that must store the transfer before the client gets its reply, or 0.
     pub sites: u8,
     /// The status that a client gets if the rule refuses its transfer.
     pub answer: Answer,
 }
 
-/// Conditions on a transfer. One that is `None` or empty is always met.
+/// Conditions on a transfer. A condition that is `None` or empty is always met.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Conditions {
@@ -125,7 +126,7 @@ pub struct Conditions {
     pub clients: Vec<String>,
 }
 
-/// A bound on what one customer's transfers add up to in one period.
+/// A limit on the sum of one customer's transfers in one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Total {
@@ -184,7 +185,7 @@ impl Sum {
     }
 }
 
-/// The customer for whom a transfer counts.
+/// Says which transfers share a sum, and thus who counts as one customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Per {
@@ -209,8 +210,8 @@ impl Per {
         }
     }
 
-    /// Returns the transfer's debit or credit account, whichever identifies the customer whose sum
-    /// it adds to.
+    /// Returns the account that identifies the transfer's customer. It is either the debit account or the credit
+    /// account.
     #[inline(always)]
     #[must_use]
     pub const fn party(self, facts: &Facts) -> &Party {
@@ -246,8 +247,8 @@ pub enum Report {
     Above(Total),
 }
 
-/// A status for a refused transfer. Each is one that TigerBeetle's clients know, and that uses up
-/// the transfer's id.
+/// The status that a client gets for a refused transfer. TigerBeetle's clients know all of these statuses, and each
+/// uses up the transfer's id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Answer {
@@ -327,15 +328,14 @@ impl Rule {
         self.total.iter_mut().chain(reported)
     }
 
-    /// Returns whether the rule's total takes over the sums accumulated under `earlier`, a rule of
-    /// an earlier version.
+    /// Returns whether this rule's total continues from the sums of `earlier`, which is a rule in an earlier version.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         let both = self.total.as_ref().zip(earlier.total.as_ref());
         self.name == earlier.name && both.is_some_and(|(own, other)| own.sum.continues(&other.sum))
     }
 
-    /// Returns the ledgers of the accounts whose transfers the rule's total sums.
+    /// Returns the ledgers of the accounts that count as customers in the rule's total.
     #[must_use]
     pub fn customer_ledgers(&self) -> Numbers {
         let ledgers = match self.is_outgoing {
@@ -381,7 +381,7 @@ impl Policy {
         [&[LEVEL_6_FORMAT], &count[..], zones.as_bytes(), &archive].concat()
     }
 
-    /// Decodes a policy. Returns `None` unless it is one that passes [`Self::check`].
+    /// Decodes a policy. Returns `None` if the bytes are malformed or the policy fails [`Self::check`].
     #[must_use]
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut attachments_to = None;
@@ -425,8 +425,8 @@ impl Policy {
         self.sums().any(Sum::needs_level_6) || self.residency.attachments_to.is_some()
     }
 
-    /// Appends each mark that the rules name to `marks`, the list from earlier versions, unless it
-    /// is already there.
+    /// Adds the marks that the rules name to `marks`, which lists the marks of earlier versions. Marks that are already
+    /// listed are skipped.
     pub fn add_marks(&self, marks: &mut Vec<String>) {
         let conditions = self.rules.iter().flat_map(Rule::conditions);
         for name in conditions.flat_map(|all| all.debit_marks.iter().chain(&all.credit_marks)) {

@@ -1,4 +1,4 @@
-//! The sites and the object stores at which a region's data may be.
+//! The sites and the object stores that may hold a region's data.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,12 +14,11 @@ use crate::numbers::Numbers;
 pub struct Residency {
     /// The sites at which nodes may be.
     pub sites: Option<Vec<Site>>,
-    /// The addresses of the object stores that may receive objects. Each also permits the folders
-    /// below it.
+    /// The addresses of the object stores that may receive objects. An address also permits the folders below it.
     pub stores: Option<Vec<String>>,
     /// True if every node must encrypt its disk.
     pub is_encrypted: bool,
-    /// The ledgers of other regions whose transfers may take an attachment along. `None` permits none.
+    /// The ledgers in other regions to which transfers may be sent with an attachment. `None` permits no ledger.
     #[rkyv(with = rkyv::with::Skip)]
     pub attachments_to: Option<Numbers>,
 }
@@ -73,8 +72,8 @@ impl CopyDemands {
         })
     }
 
-    /// Returns the reply to `get_residency`. One byte says whether the data must be encrypted, and one
-    /// whether sites are listed. The name of each site follows, after a byte with its length.
+    /// Encodes the reply to `get_residency`. The first byte says whether the data must be encrypted, and the second
+    /// whether the sites are restricted. The site names follow, each preceded by a length byte.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![self.is_encrypted.into(), self.sites.is_some().into()];
@@ -175,8 +174,10 @@ impl Residency {
         self.sites.as_ref().is_none_or(|all| all.iter().any(is_it))
     }
 
-    /// Returns whether the object store with this address may receive objects. Its path must equal or
-    /// lie below that of an address in `stores`, and it must have all query parameters of that address.
+    /// Returns whether the object store with this address may receive objects.
+    ///
+    /// The address must match an entry of `stores`: its path must equal or lie below the entry's path, and it must have
+    /// all of the entry's query parameters.
     #[must_use]
     pub fn permits_store(&self, address: &str) -> bool {
         let (path, parameters) = split(address);
@@ -209,7 +210,7 @@ fn name_of(parameter: &str) -> &str {
         .map_or(parameter, |(name, _)| name)
 }
 
-/// Returns whether a parser of URLs may take a part of this path for `..`, or cut the address short there.
+/// Returns whether a URL parser might interpret a segment of this path as `..`, or might end the path early.
 fn may_climb(path: &str) -> bool {
     let path = path.to_ascii_lowercase().replace("%2e", ".");
     let is_unclear = |letter: char| letter.is_control() || ['\\', '#'].contains(&letter);

@@ -1,5 +1,4 @@
-//! The audit trail of a group, which is a chain of records in which each has the hash of the one
-//! before it.
+//! The audit trail of a group. It is a hash chain, in which each record contains the hash of the previous record.
 //!
 //! A record is a [`Head`], one byte with the number of the format, and an rkyv archive of its
 //! [`Entry`]. Its hash is the BLAKE3 hash of all these bytes. Whoever keeps the hash of one record
@@ -20,7 +19,7 @@ use crate::judge::Cause;
 
 const FORMAT: u8 = 1;
 
-/// The hash of a record. A group's first record has zeros in place of its predecessor's.
+/// The hash of a record. A group's first record has zeros as its predecessor's hash.
 pub type Hash = [u8; 32];
 
 /// The first 76 bytes of a record.
@@ -90,7 +89,7 @@ pub enum Event {
     Refusal(Box<Refusal>),
     /// A chain of linked transfers, one of which was for another region, has been posted or voided.
     Outgoing {
-        /// The transfer, with its payer.
+        /// The transfer for the other region. Its debit account is the payer in this region.
         transfer: Box<Facts>,
         /// True if the chain was posted, and false if it was voided.
         is_posted: bool,
@@ -99,7 +98,7 @@ pub enum Event {
     Restore(Box<Restore>),
 }
 
-/// The clusters between which a ledger was restored.
+/// The source cluster and the target cluster of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Restore {
@@ -125,15 +124,17 @@ pub struct Change {
     pub subject: Subject,
     /// The id that the client gave the change.
     pub id: u128,
-    /// The id of the account, or the owner.
+    /// The id of the account or of the owner.
     pub account: u128,
     /// The account's ledger, or 0 for an owner.
     pub ledger: u32,
     /// The name of the mark that was set or removed, of the rule whose sum was raised, or of the rule
     /// that held the transfer.
     pub name: String,
-    /// Depending on `subject`: the new credit limit, the amount added to a rule's sum, the case number
-    /// given with a mark, the id of the released transfer, the last closed time, or the first reopened one.
+    /// A value whose meaning depends on `subject`.
+    ///
+    /// It is the new credit limit, the amount added to a rule's sum, the case number given with a mark, the id of the
+    /// released transfer, the time up to which a period was closed, or the time from which it was reopened.
     pub value: u128,
 }
 
@@ -177,7 +178,7 @@ pub enum Subject {
     Mark,
     /// The removal of a mark.
     Unmark,
-    /// An addition to a customer's sum that a rule limits.
+    /// An addition to a customer's running total, on which a rule sets a limit.
     Count,
     /// The setting of a mark on an owner.
     MarkOwner,
@@ -242,7 +243,7 @@ impl Entry {
         Self { caller, event }
     }
 
-    /// Returns the bytes of the record with this head, whose size it fills in.
+    /// Encodes this entry as a record with this head, and fills in the head's size.
     #[must_use]
     pub fn encode(&self, mut head: Head) -> Vec<u8> {
         let archive = rkyv::to_bytes::<Failure>(self).expect("a record is far below 2 GiB");

@@ -20,7 +20,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::limits::{APPROVERS_MAX, POLICY_BYTES_MAX, SIGNATURES_NEEDED, TEXT_BYTES_MAX};
 use crate::policy::{Approver, Policy};
 
-/// The context of BLAKE3's key derivation. It separates domains, so that a version's signature is
+/// The context string for BLAKE3's key derivation. It provides domain separation, so that a version's signature is
 /// valid for no other kind of message.
 const CONTEXT: &str = "quorate 2026-12 version of a file of rules";
 
@@ -47,7 +47,7 @@ impl SigningKey {
         Self(Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed"))
     }
 
-    /// Reads a key in the PKCS #8 encoding. Returns `None` if it is no Ed25519 key.
+    /// Reads a key in the PKCS #8 encoding. Returns `None` if it is not an Ed25519 key.
     #[must_use]
     pub fn from_pkcs8(der: &[u8]) -> Option<Self> {
         Ed25519KeyPair::from_pkcs8_maybe_unchecked(der)
@@ -83,7 +83,7 @@ pub enum Rejection {
     /// Only this many approvers have signed exactly this version.
     #[error("{SIGNATURES_NEEDED} approvers must sign it, and {0} have signed it as it is now")]
     Signatures(usize),
-    /// The approver with this index is new and has not signed, or has a key with which anybody can sign.
+    /// The approver with this index is new and has not signed, or has a weak key whose signatures anybody can forge.
     #[error("a new approver must sign it, to prove that they have their key")]
     Unproven(usize),
 }
@@ -194,8 +194,8 @@ impl Version {
             .collect()
     }
 
-    /// Checks that the version may follow the region's newest one, or be its first. Returns the names
-    /// of those who have approved it.
+    /// Checks that this version may follow the region's newest version, or may be the region's first version. Returns
+    /// the names of the approvers who have signed it.
     ///
     /// # Errors
     /// Fails if the number is not the next one, or if too few approvers have signed.

@@ -1,4 +1,4 @@
-//! A time zone as a policy carries it.
+//! A time zone in the form in which a policy (a compiled file of rules) stores it.
 //!
 //! The zone is looked up when the file of rules is compiled, and the approvers sign its daylight saving
 //! rule as part of the policy. Replicas compute with that rule alone, so differences between their own
@@ -9,7 +9,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::flaws::is_name;
 
-/// The name of a time zone and its rule. Both are text, padded with zeros.
+/// The name of a time zone and its daylight saving rule. Both are text, padded with zeros.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -31,8 +31,8 @@ fn unpadded(bytes: &[u8]) -> &str {
 }
 
 impl Zone {
-    /// Describes a zone whose rule is written like the variable `TZ` of POSIX, such as
-    /// `CET-1CEST,M3.5.0,M10.5.0/3`. Returns `None` if the name or the rule is invalid.
+    /// Creates a zone. The rule has the syntax of the POSIX variable `TZ`, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+    /// Returns `None` if the name or the rule is invalid.
     #[must_use]
     pub fn new(name: &str, rule: &str) -> Option<Self> {
         let (name, rule) = (padded(name)?, padded(rule)?);

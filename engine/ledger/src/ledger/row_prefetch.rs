@@ -139,7 +139,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::AdoptRules(_)
         | Write::MarkPartnerPayments(_) => {}
     }
-    // The keys of refusals come last, so that rules which arrive during a search shift no other `Need`.
+    // Refusal keys come last, so that other `Need`s keep their positions if rules arrive during a search.
     if books.rules.exists() {
         refusal_keys(request, |subject, id| {
             need(Need::Id(refusal_key(subject, id.get())))

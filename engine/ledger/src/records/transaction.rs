@@ -384,11 +384,12 @@ pub struct Answer {
     /// time of the void or of this answer. If an intent was voided because its event failed with
     /// `exists`, it is the timestamp of the existing transfer or account.
     pub timestamp: U64,
-    /// The meaning depends on the state. If it is `Reserved`, this is the deciding group that the reservation recorded.
+    /// A value whose meaning depends on the state. It is zero in all cases but these:
     ///
-    /// If it is `Posted` or `Void`, the fingerprint that the other groups need; see [`Resolve::reserved`]. If the
-    /// answer to a [`TELL`] is `Unknown`, the time of the group's last lost row, among the losses that an operator has
-    /// accepted. Otherwise it is zero.
+    /// - For `Reserved`, it is the address of the deciding group that the reservation recorded.
+    /// - For `Posted` and `Void`, it is the fingerprint that the other groups need; see [`Resolve::reserved`].
+    /// - For `Unknown` in the answer to a [`TELL`], it is the time of the group's last lost row. Only losses that an
+    ///   operator has accepted count.
     pub first_group: U64,
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct LimitState {
     pub(crate) change: u64,
     /// The account's row in the account table.
     pub(crate) account: u32,
-    /// The account's marks, with the bits that [`crate::tables::active_rules::ActiveRules::marks`] names.
+    /// The account's marks, as a bit set. [`crate::tables::active_rules::ActiveRules::marks`] has the name of each bit.
     pub(crate) marks: u32,
 }
 

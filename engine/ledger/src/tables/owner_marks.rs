@@ -7,7 +7,7 @@ use crate::memory::freezing::{Freeze, Freezing};
 use crate::memory::id_index::{IdHasher, IdIndex};
 use crate::records::mutants::{Mutant, is_planted};
 
-/// The size in bytes of one owner in a snapshot.
+/// The size in bytes of one owner's entry in a snapshot.
 pub(crate) const OWNER_BYTES: usize = 20;
 
 /// The expected number of owners, which sets the number of the index's partitions.
@@ -18,14 +18,14 @@ const OWNERS_EXPECTED: usize = 1 << 20;
 #[repr(C)]
 pub(crate) struct MarkedOwner {
     pub(crate) owner: u128,
-    /// The marks, with the bits that [`crate::tables::active_rules::ActiveRules::marks`] names.
+    /// The owner's marks, as a bit set. [`crate::tables::active_rules::ActiveRules::marks`] has the name of each bit.
     pub(crate) marks: u32,
     padding: [u32; 3],
 }
 
 impl Freeze for MarkedOwner {}
 
-/// The owners who have ever had a mark, in the order of their first marks.
+/// All owners who have ever had a mark, in the order in which they first got one.
 pub(crate) struct OwnerMarks {
     pub(crate) rows: Freezing<MarkedOwner>,
     index: IdIndex,
@@ -71,7 +71,8 @@ impl OwnerMarks {
         &mut self.rows.get_mut(row).marks
     }
 
-    /// Appends up to `count` further owners of the snapshot to `out`. Returns false if none were left.
+    /// Appends up to `count` further entries to `out`, as they were when the snapshot began. Returns false if none were
+    /// left.
     pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
         self.rows.take_frozen(count, |row| {
             out.extend(row.owner.to_le_bytes());
@@ -79,7 +80,7 @@ impl OwnerMarks {
         })
     }
 
-    /// Restores the next owner of a snapshot. Returns `None` if the table has it already.
+    /// Restores the next owner's entry from a snapshot. Returns `None` if the table already has that owner.
     pub(crate) fn restore(&mut self, element: &[u8]) -> Option<()> {
         let (owner, marks) = element.split_first_chunk()?;
         let (owner, marks) = (u128::from_le_bytes(*owner), marks.first_chunk()?);

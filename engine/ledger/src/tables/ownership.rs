@@ -25,8 +25,8 @@ pub(crate) struct OwnLedgers {
 
 impl OwnLedgers {
     pub(crate) fn new(group: u64, directory: Directory) -> Arc<Self> {
-        // A founding group accepts any ledger that it has not given away, because a program that
-        // addresses groups itself need not route by `ledger mod groups`.
+        // A founding group accepts any ledger that it has not given away, because a program that chooses groups
+        // directly need not follow the rule `ledger mod groups`.
         let is_founding = group < directory.founding_groups();
         let own = directory
             .reassignments()
@@ -45,7 +45,7 @@ impl OwnLedgers {
         })
     }
 
-    /// Returns whether the group has this ledger. Every group answers for the invalid ledger 0.
+    /// Returns whether the group has this ledger. The invalid ledger 0 counts as part of every group.
     #[inline]
     pub(crate) fn contains(&self, ledger: u32) -> bool {
         self.exceptions.binary_search(&ledger).is_ok() != self.is_founding || ledger == 0
@@ -67,15 +67,15 @@ pub(crate) struct Inherited {
 pub(crate) struct OwnershipTable {
     /// The group's ledgers, or `None` if no ledger was ever reassigned to or from it.
     pub(crate) own: Option<Arc<OwnLedgers>>,
-    /// The ledgers that the group will keep, while a split waits for the open transactions in the ledgers
-    /// that leave. Only these ledgers may begin transactions meanwhile.
+    /// While a split waits for open transactions in the departing ledgers, this holds the ledgers that the group will
+    /// keep. Only those may begin new transactions meanwhile.
     pub(crate) draining: Option<Arc<OwnLedgers>>,
-    /// Like `draining`, but for format level 6, where the ledgers that leave refuse all writes until the split.
+    /// Like `draining`, but for format level 6, where the departing ledgers refuse all writes until the split.
     pub(crate) staying: Option<Arc<OwnLedgers>>,
-    /// The ledgers that the group will keep, while a split waits for open payments with other regions.
-    /// Only these ledgers may begin such payments meanwhile.
+    /// While a split waits for open payments with other regions, this holds the ledgers that the group will keep. Only
+    /// those may begin such payments meanwhile.
     pub(crate) paying_remote: Option<Arc<OwnLedgers>>,
-    /// In group 0, the cluster's directory, once a version was proposed.
+    /// The cluster's directory. Only group 0 has it, and only once a reassignment has been proposed.
     pub(crate) listing: Option<Listing>,
     pub(crate) inherited: Inherited,
     /// True from a split until the next write, which removes the other group's accounts.
@@ -83,17 +83,19 @@ pub(crate) struct OwnershipTable {
     /// The timestamp of the newest account at the last split. Imported accounts must have later
     /// timestamps, even if that account has moved to another group.
     pub(crate) last_account: u64,
-    /// The number of times that this instance has renumbered its accounts. No snapshot has it.
+    /// The number of times that this instance has renumbered its accounts. Snapshots do not store it.
     pub(crate) renumberings: u32,
-    /// The number of open pending transfers in ledgers that other groups own. It can be recomputed from
-    /// the tables. From format level 7 on, the next write removes them.
+    /// The number of open pending transfers in ledgers that other groups own. It can be recomputed from the tables.
+    /// From format level 7 on, the next write removes these transfers.
     pub(crate) foreign_pendings: u64,
-    /// How often the group has given half of its timestamps to new groups that `own` may not list. A snapshot stores it
-    /// in the tag byte of that directory.
+    /// The number of times that the group has given half of its timestamps to a new group. The directory in `own` may
+    /// not list all of those groups.
+    ///
+    /// A snapshot stores the number in that directory's tag byte.
     pub(crate) lane_halvings: u8,
 }
 
-/// The tag of the directory in [`Saved::staying`] which says that it is [`OwnershipTable::draining`].
+/// If the directory in [`Saved::staying`] has this tag, it is restored as [`OwnershipTable::draining`].
 const DRAINING: u8 = 1;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -108,13 +110,13 @@ struct Saved {
 }
 
 impl OwnershipTable {
-    /// Returns the ledgers in which the group accepts new writes, unless it accepts all.
+    /// Returns the ledgers in which the group accepts new writes, or `None` if it accepts writes in all ledgers.
     #[inline]
     pub(crate) fn writable(&self) -> Option<&OwnLedgers> {
         self.staying.as_deref().or(self.own.as_deref())
     }
 
-    /// Returns the table's section of a snapshot, which is empty if the table is.
+    /// Encodes the table as a section of a snapshot. An empty table gives no bytes.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let is_waiting = self.draining.is_some() || self.paying_remote.is_some();
         if self.writable().is_none() && self.listing.is_none() && !is_waiting {

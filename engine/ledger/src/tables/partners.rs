@@ -1,18 +1,19 @@
 //! A table of the newest payments that a group has posted together with its partners, which are
 //! groups in other regions.
 //!
-//! A partner remembers every transaction that it took part in, unless it was restored from a backup
-//! or formatted again. To detect that, each node queries the partners about these payments
-//! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
+//! A partner remembers every transaction that it took part in, unless it was restored from a backup or formatted again.
+//! To detect such a loss, each node queries the partners about these payments (`transaction::history_check`), and marks
+//! a payment as missing if the partner no longer has it.
 //!
-//! - If a partner has one payment, it may still have lost another: the two regions work on payments in
-//!   different orders, and a retry can repeat a payment after the restore. The table therefore divides
-//!   time into *periods* of 100 ms, and keeps all payments of the last 256 periods that had any.
-//! - If there are too many payments, one is dropped from the busiest period. A burst of payments after
-//!   a restore thus displaces its own payments, and not the lost ones.
+//! - Checking only the newest payment is not enough. A partner may have that payment and still have lost an older one,
+//!   because the two regions work on payments in different orders, and a retry can repeat a payment after the restore.
+//!   The table therefore divides time into *periods* of 100 ms, and keeps all payments of the last 256 periods that had
+//!   any.
+//! - If there are too many payments, one is dropped from the busiest period. A burst of payments after a restore thus
+//!   evicts payments of the same burst, and not the older payments that the partner has lost.
 //! - A missing payment stays in the table until an operator dismisses it.
-//! - If the operator has settled the loss by hand, the table records that for good, so that no
-//!   reconciliation books the loss a second time.
+//! - If the operator has settled the loss by hand, the table records that permanently, so that no reconciliation books
+//!   the loss a second time.
 //! - The table is replicated state from format level 5 on, and snapshots contain it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -68,8 +69,8 @@ impl PartnerPayment {
     /// The status that makes the group forget all payments with this partner so far. It occurs only
     /// in requests.
     pub const DISMISSED: u64 = 2;
-    /// The status of a record that stands for a settlement. It says that an operator has settled by hand all payments
-    /// up to its timestamp that the partner's cluster has lost.
+    /// The status of a record that stands for a manual settlement. The record says that an operator has settled all
+    /// payments that the partner's cluster has lost, up to the record's timestamp.
     pub const SETTLED: u64 = 3;
 
     /// Returns the same payment with this status.
@@ -85,7 +86,7 @@ impl PartnerPayment {
         self.mark.get() == Self::MISSING
     }
 
-    /// Returns true if this record stands for an operator's settlement by hand.
+    /// Returns true if this record stands for an operator's manual settlement.
     #[must_use]
     pub fn is_settlement(&self) -> bool {
         self.mark.get() == Self::SETTLED
@@ -101,7 +102,7 @@ struct Partner {
     /// An upper bound on the number of payments in any period but the newest.
     older_max: usize,
     missing: Option<PartnerPayment>,
-    /// The record of the latest settlement by hand.
+    /// The record of the latest manual settlement.
     settlement: Option<PartnerPayment>,
 }
 
@@ -132,8 +133,8 @@ impl Partner {
         }
     }
 
-    /// Returns the newest of the periods that have the most payments. Under load that is nearly
-    /// always the current one, which needs no search.
+    /// Returns the period with the most payments, or the newest such period in a tie. Under load that is nearly always
+    /// the current period, which is found without a search.
     fn busiest(&mut self) -> Option<&mut VecDeque<PartnerPayment>> {
         if self.periods.back()?.len() >= self.older_max {
             return self.periods.back_mut();
@@ -143,8 +144,8 @@ impl Partner {
         Some(busiest)
     }
 
-    /// Returns at most `most` payments, oldest first, and then the missing one and the settlement.
-    /// If not all fit, it takes the same number from each of the newest periods.
+    /// Returns at most `most` payments, oldest first, followed by the missing payment and the settlement record. If not
+    /// all payments fit, it takes the same number from each of the newest periods.
     fn sample(&self, most: usize) -> impl Iterator<Item = &PartnerPayment> {
         let each = match self.count <= most {
             true => most,
@@ -179,7 +180,8 @@ impl Partners {
         });
     }
 
-    /// Adds a payment that is newer than all others with its partner, a missing one or a settlement.
+    /// Adds a missing payment, a settlement record, or an ordinary payment. An ordinary payment must be newer than all
+    /// others with the same partner.
     pub(crate) fn insert(&mut self, payment: PartnerPayment) {
         let address = payment.partner.get();
         if self.0.len() == PARTNERS_MAX && !self.0.contains_key(&address) {

@@ -11,7 +11,7 @@
 //! - A small hash index finds a slot by the transfer's id. Callers supply the hash.
 //! - A min-heap holds the open transfers that have a timeout, except those that a prepared transaction
 //!   is about to post or void. Row numbers break ties, so expiry is deterministic.
-//! - The index by account is built by searches, and costs a write one store.
+//! - Searches build the index by account lazily. A write pays only one store to memory for it.
 //! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
 
 use machine::state_machine::RestoreError;
@@ -217,8 +217,8 @@ impl Pendings {
         read + listed.len()
     }
 
-    /// Returns how the pending transfer at this row ended, or `None` if it is open or the row that
-    /// ended it is old history.
+    /// Returns how the pending transfer at this row ended, or `None` if it is still open. It also returns `None` if the
+    /// row that ended the transfer is old history.
     pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
         self.outcomes.get(row)
     }
@@ -254,7 +254,7 @@ impl Pendings {
         self.schedule(slot);
     }
 
-    /// Adds a slot that is not in the expiry heap to it, if its transfer has a timeout.
+    /// Adds a slot to the expiry heap if its transfer has a timeout. The slot must not be in the heap already.
     pub(crate) fn schedule(&mut self, slot: Slot) {
         let position = slot.0 as usize;
         self.heap_positions[position] = NEVER;
@@ -468,7 +468,7 @@ impl Pendings {
         kept
     }
 
-    /// Gives the accounts of all open pending transfers their new rows.
+    /// Updates the account row numbers in all open pending transfers, after the accounts have been renumbered.
     pub(crate) fn renumber_accounts(&mut self, new_row: impl Fn(u32) -> u32) {
         self.by_account = SegmentIndex::default();
         for slot in 0..self.slot_rows.len() {

@@ -28,7 +28,7 @@ impl TransferTable {
         self.rows_mut().settle_nothing();
     }
 
-    /// Returns the row of the newest transfer, after which there must be nothing but its pieces.
+    /// Returns the row of the newest transfer. Only that transfer's pieces may follow it in the table.
     #[inline]
     pub(crate) fn newest_transfer(&self) -> TransferRow {
         let mut rows = (0..self.len()).map(TransferRow::new);
@@ -41,7 +41,7 @@ impl TransferTable {
         self.rows().old().end_of_loss(row).is_some()
     }
 
-    /// Returns the time of the last row whose loss an operator has accepted.
+    /// Returns the time of the last lost row. Only losses that an operator has accepted count.
     pub(crate) fn last_loss(&self) -> Option<u64> {
         let losses = self.rows().old().losses.all();
         losses.map(|lost| lost.timestamp_last.get()).max()

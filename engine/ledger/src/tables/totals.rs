@@ -1,8 +1,8 @@
-//! The rules' *totals*, which are running sums for each customer, and what each open pending transfer
-//! has added to them.
+//! The rules' *totals*, which are running sums for each customer. This module also records what each open pending
+//! transfer has added to the totals.
 //!
-//! - A row has only the sum of the newest period in which its customer was counted. Subtracting an
-//!   amount after its period has ended, as for a late void, therefore changes nothing.
+//! - A row holds the sum for only one period, which is the latest in which its customer had a transfer counted.
+//!   Subtracting an amount after its period has ended, as for a late void, therefore changes nothing.
 //! - A total over a rolling window has a ring of consecutive rows for each customer, with one row for
 //!   each time step of the window.
 //! - Every customer has an account, so no table has more customers than there are accounts.
@@ -53,7 +53,7 @@ impl Row {
     }
 }
 
-/// Identifies the running totals of the rules' limits to which a transfer was added.
+/// Records to which running totals a transfer was added.
 #[derive(
     Clone,
     Copy,
@@ -71,7 +71,7 @@ impl Row {
 )]
 #[repr(C)]
 pub(crate) struct Counted {
-    /// The time at which it was counted, which determines the periods.
+    /// The time at which the transfer was counted, which determines its period in each total.
     pub(crate) at: u64,
     /// The serial numbers of the tables, followed by zeros.
     pub(crate) serials: [u32; LEDGER_TOTALS_MAX],
@@ -105,11 +105,10 @@ pub(crate) struct SumTable {
     ring: u32,
     rows: Freezing<Row>,
     index: IdIndex,
-    /// A cache of the row in which each account's last transfer was counted, which saves an index
-    /// lookup.
+    /// For each account, a cache of the row to which the account's last transfer was added. It saves an index lookup.
     hints: Hints,
     hasher: IdHasher,
-    /// The period that was needed last, because finding a period takes calendar arithmetic.
+    /// A cache of the period that was used last, because finding a period takes calendar arithmetic.
     period: Cell<Period>,
 }
 
@@ -122,7 +121,7 @@ impl SumTable {
         self.period.get().number
     }
 
-    /// Returns the row of a customer. That is quicker if `account` is one of its accounts.
+    /// Returns the row of a customer. The lookup is faster if `account` is one of the customer's accounts.
     #[inline(always)]
     fn find(&self, key: u128, account: AccountRow) -> Option<u32> {
         self.hinted(key, account).or_else(|| self.search(key))
@@ -134,7 +133,8 @@ impl SumTable {
         (self.rows.get(row as usize).key == key).then_some(row)
     }
 
-    /// Returns the row of a customer for whom `account` has no hint, and adds the row if it is missing.
+    /// Returns the row of a customer, and adds the row if it is missing. It is used when the cache has no hint for
+    /// `account`.
     #[inline(never)]
     fn find_or_insert(&mut self, key: u128, account: AccountRow) -> u32 {
         let found = self.search(key);
@@ -158,7 +158,7 @@ impl SumTable {
         self.enter(self.rows.len() as u32 - 1);
     }
 
-    /// Adds a row to the index, if it is the first of its customer.
+    /// Adds a row to the index, if it is its customer's first row.
     fn enter(&mut self, row: u32) {
         if row.is_multiple_of(self.ring) {
             let key = self.rows.get(row as usize).key;
@@ -193,7 +193,7 @@ impl SumTable {
         self.ring_from(first).filter(counts).map(Row::sum).sum()
     }
 
-    /// Returns what a customer had used when it was last counted.
+    /// Returns a customer's sum as of the last transfer that was counted.
     pub(crate) fn used_last(&self, key: u128) -> u128 {
         self.search(key).map_or(0, |first| {
             let newest = self.ring_from(first).map(Row::period).max();
@@ -207,7 +207,7 @@ impl SumTable {
         self.hints.prefetch(account.0);
     }
 
-    /// Runs the second prefetch step for an account's customer, whom `key` returns.
+    /// Runs the second prefetch step for an account's customer. `key` returns the customer's key.
     #[inline(always)]
     pub(crate) fn prefetch_row(&self, account: AccountRow, key: impl FnOnce() -> u128) {
         match self.hints.get(account.0) {
@@ -232,11 +232,11 @@ pub(crate) struct Totals {
     tables: Vec<SumTable>,
     /// The tables that were dropped during a snapshot, which still needs them.
     dropped: Vec<SumTable>,
-    /// The serial numbers of the tables that a snapshot has yet to write, the next one last.
+    /// The serial numbers of the tables that a snapshot has yet to write, in reverse order.
     frozen: Vec<u32>,
     pub(crate) serial_last: u32,
-    /// For each slot of the table of pending transfers, the totals in which its transfer counts. The
-    /// list ends at the highest slot that had any.
+    /// For each slot of the table of pending transfers, the totals that include the slot's transfer. The list ends at
+    /// the highest slot that has ever had such totals.
     pendings: Freezing<Counted>,
     /// The number of prepared transactions (intents) that change each sum, keyed by serial number and
     /// customer.
@@ -335,7 +335,8 @@ impl Totals {
         (self.dropped).extend(unneeded.filter(|table| self.frozen.contains(&table.serial)));
     }
 
-    /// Returns for each row of each table whether it belongs to the customer of one of these accounts.
+    /// Returns one flag for each row of each table. The flag is true if the row belongs to the customer of one of these
+    /// accounts.
     pub(crate) fn rows_of(&self, accounts: impl Iterator<Item = Party>) -> Vec<Vec<bool>> {
         let mut marks =
             Vec::from_iter((self.tables.iter()).map(|table| vec![false; table.rows.len()]));
@@ -420,9 +421,10 @@ impl Totals {
         mixed
     }
 
-    /// Subtracts a transfer from its totals, except for the amount that is `posted`. After a post,
-    /// a total over a field other than the amount keeps the whole value, because that field has no
-    /// posted share.
+    /// Subtracts a transfer from its totals, except for the amount that is `posted`.
+    ///
+    /// If a total sums a field other than the amount, a post subtracts nothing from it, because such a field cannot be
+    /// posted in part.
     pub(crate) fn give_back(&mut self, counted: &Counted, facts: &Facts, posted: Option<u128>) {
         for serial in counted.serials {
             let Some(sum) = self.table(serial).map(|table| table.sum) else {
@@ -438,7 +440,7 @@ impl Totals {
         }
     }
 
-    /// Returns the totals of the pending transfer in a slot, if it has any.
+    /// Returns the totals that include the pending transfer in this slot, if there are any.
     #[inline]
     pub(crate) fn of_pending(&self, slot: Slot) -> Option<Counted> {
         let counted =

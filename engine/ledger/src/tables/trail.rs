@@ -37,8 +37,8 @@ impl TrailEnd {
         entry: &Entry,
     ) {
         let mut head = Head::default();
-        // Answering a transaction request need not advance the clock, so `at` can decrease. Readers
-        // need record times that never do.
+        // Answering a transaction request need not advance the clock, so `at` can decrease. Readers rely on record
+        // times never decreasing.
         self.time = self.time.max(at);
         head.position.set(table.len() as u64 + 1);
         head.previous.set(self.position);
@@ -75,7 +75,8 @@ impl TransferTable {
         (row.begins_trail_record() && is_sound).then_some(head)
     }
 
-    /// Returns whether an operator has accepted the loss of a row of the record at this position.
+    /// Returns whether the audit record at this position has a lost row. Only losses that an operator has accepted
+    /// count.
     pub(crate) fn is_trail_record_lost(&self, position: u64) -> bool {
         let Some(first) = (position as usize).checked_sub(1) else {
             return false;

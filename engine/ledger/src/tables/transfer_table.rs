@@ -7,9 +7,9 @@
 //!
 //! - A row never changes once it is written. A failed chain removes the rows that it added.
 //! - An id occurs at most once, either as a transfer or as a spent id.
-//! - Older rows are on disk in *chapters* (immutable files). The in-memory indexes keep such a row's id
-//!   until an upper-tier chapter indexes it, or the row falls below the *horizon* (the end of old
-//!   history). Its entry has then expired, and searches ignore it.
+//! - Older rows are on disk in *chapters* (immutable files). The in-memory indexes keep such a row's id until an
+//!   upper-tier chapter indexes it, or the row falls below the *horizon* (the end of old history). The id's in-memory
+//!   entry has then expired, and searches ignore it.
 //! - The number of transfers plus spent ids never exceeds the limit. Neither does the number of
 //!   expiries, because each ends one transfer.
 
@@ -72,14 +72,14 @@ pub(crate) struct TransferTable {
     /// The number of rows that are set aside for resolving the reservations of open transactions.
     kept: u64,
     runs: IdRuns,
-    /// The hash index of the ids that are in no run.
+    /// The hash index of the ids that are in none of the sorted runs.
     strays: Strays,
     hasher: IdHasher,
     last_timestamp: u64,
     /// The number of rows whose entries in the in-memory indexes have expired. Their ids are found in
     /// the chapters.
     forgotten: usize,
-    /// The first row that a snapshot in progress may still read, or the maximum if there is none.
+    /// The first row that a snapshot in progress may still read, or `usize::MAX` if no snapshot is in progress.
     pub(crate) pinned: usize,
 }
 
@@ -184,8 +184,10 @@ impl TransferTable {
         self.find_older(id, hash, sifted)
     }
 
-    /// A quick check that an id is unused, for an id that is not in the index of increasing ids. It may return false
-    /// for an unused id, but never returns true for a used one. It reads no row.
+    /// Checks quickly that an id is unused. The caller must know that the id is not in the index of increasing ids. The
+    /// check may return false for an unused id, but never returns true for a used id.
+    ///
+    /// It reads no row.
     #[inline(always)]
     pub(crate) fn lacks(&self, id: u128, hash: u64, sifted: Sifted) -> bool {
         sifted == Sifted::No
@@ -271,8 +273,8 @@ impl TransferTable {
         self.row_of(id).is_some_and(|row| (row.0 as usize) < end)
     }
 
-    /// Returns the transaction record that is stored under this id. If another kind of row has the
-    /// id, it returns a refusal.
+    /// Returns the transaction record that is stored under this id. If another kind of row has the id, it returns a
+    /// stand-in record that marks the transaction as refused.
     pub(crate) fn record(&self, id: u128, sifted: Sifted) -> Option<Record> {
         let row = self.find_row(id, self.hasher.hash(id), sifted)?;
         Some(self.rows.get(row).as_record().unwrap_or(Record::FOREIGN))
@@ -323,8 +325,8 @@ impl TransferTable {
         !self.strays.is_empty() || self.rows.old().has_prefetched_ids(least..=most)
     }
 
-    /// Runs the first prefetch step for an id that will be looked up in the runs and the chapters after
-    /// `others` other ids.
+    /// Runs the first prefetch step for looking an id up in the sorted runs and the chapters. `others` is the number of
+    /// lookups that come before this one.
     #[inline(always)]
     pub(crate) fn prefetch_index(&self, id: u128, sifted: Sifted, others: usize) {
         if !self.runs.surely_new(id) {
@@ -368,8 +370,10 @@ impl TransferTable {
         row
     }
 
-    /// Indexes and counts the newest rows, which [`EventRows::append`] has added for these events at these
-    /// times. Their ids must be new, and `hash_of` returns the hash of the id at a position.
+    /// Indexes and counts the newest rows, which [`EventRows::append`] has added for these events with these
+    /// timestamps. The ids must be new.
+    ///
+    /// `hash_of` takes an event's position and returns the hash of its id.
     #[inline(always)]
     pub(crate) fn note_appended(
         &mut self,

@@ -4,15 +4,15 @@
 //! new intents kept arriving. It therefore joins the queue of its account, and no younger chain gets an
 //! intent on that account.
 //!
-//! - The queues are ordered by the time at which the events began to wait. A chain states that time itself, so
-//!   that all its groups agree on the order and two chains cannot block each other. Ids break ties.
+//! - The queues are ordered by the time at which the events began to wait. A chain's request carries that time, so that
+//!   all its groups agree on the order and two chains cannot block each other. Ids break ties.
 //! - A waiter blocks others only while the account's intents keep ending. If an intent is stuck, for
 //!   example because a region is down, chains that do not depend on it may overtake the waiter until
 //!   that intent ends.
 //! - A chain is *plain* if it can share its accounts with other intents. A plain payment between
 //!   regions that waits only because others are ahead of it is *passive*, and blocks no other plain
 //!   chain. Such payments would otherwise proceed one by one, each after a round trip.
-//! - Waiters block only new intents, because other writes end at once.
+//! - Waiters block only new intents, because other writes finish at once.
 //! - On its first try, a payment from another region overtakes waiters that are less than a second old,
 //!   because the payer's money is already held and each retry costs a round trip. Once it has waited,
 //!   it is queued like any other chain.
@@ -22,8 +22,8 @@ use core::ops::Range;
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The time in nanoseconds for which a waiter stays queued without a retry. A waiter also stops
-/// blocking others if no intent ends for this long. A payment between continents takes less.
+/// The time in nanoseconds for which a waiter stays queued without a retry. A waiter also stops blocking others if no
+/// intent ends for this long. Even a payment between continents takes less time.
 pub(crate) const TURN_NS: u64 = 1_000_000_000;
 
 /// The number of waiters that a group keeps. Further events wait without being queued.
@@ -154,9 +154,11 @@ impl Waiters {
         self.0.retain(|one| one.is_present(now));
     }
 
-    /// Extends the time for which this account's waiters block younger chains, because one of its intents has
-    /// ended or was renewed. An intent that was opened after a waiter had stopped blocking does not count for
-    /// that waiter, which is still stuck behind an older one.
+    /// Extends the time for which this account's waiters block younger chains, because one of its intents has ended or
+    /// was renewed.
+    ///
+    /// A waiter's time is not extended if the intent was opened after that waiter had stopped blocking, because the
+    /// waiter is still stuck behind an older intent.
     pub(crate) fn note_progress(&mut self, account: u128, opened_at: u64, now: u64) {
         let line = self.line(account);
         for waiter in self.0[line]
@@ -167,8 +169,8 @@ impl Waiters {
         }
     }
 
-    /// Renews the queue entries of a chain that has got its intent here, because another group may
-    /// still make the chain wait.
+    /// Renews the queue entries of a chain that now has its intent in this group. The entries are kept because another
+    /// group may still make the chain wait.
     pub(crate) fn keep_chain(&mut self, id: u128, now: u64) {
         for waiter in self.0.iter_mut().filter(|one| one.id == id) {
             waiter.retried_at.set(now);

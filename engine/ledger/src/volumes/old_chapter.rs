@@ -1,6 +1,6 @@
 //! Reads the rows and the balances of a chapter of old history through the page cache.
 //!
-//! Every method returns nothing if it misses a page; see [`journal::volumes::reader`].
+//! Every method returns nothing if a page is not in the cache; see [`journal::volumes::reader`].
 
 use core::ops::Range;
 
@@ -15,8 +15,8 @@ use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Field, Key};
 use crate::chapter::packed_rows::{PackedRows, block_rows};
 
-/// After this many single reads from one block, the whole block is copied. A lookup by id stays below it, because it
-/// reads only its row and perhaps the next one.
+/// After this many single reads from one block, the whole block is copied. A lookup by id stays below this number,
+/// because it reads only its row and perhaps the next one.
 const ROWS_BEFORE_COPY: usize = 2;
 
 /// The positions of the sections in a footer.
@@ -29,13 +29,14 @@ pub(crate) trait OldEvents {
     /// Returns the row with this number, which must be one of the chapter's.
     fn row(&self, row: usize) -> Option<EventRow>;
 
-    /// Passes the first of these rows to `take`, and as many of the others as need no further page.
+    /// Passes the first of these rows to `take`, and then as many of the following rows as can be read without loading
+    /// another page.
     fn read(&self, rows: Range<usize>, take: impl FnMut(&EventRow));
 
     /// Returns the balances of both accounts after the row with this number.
     fn balances(&self, row: usize) -> Option<Both>;
 
-    /// Appends the balances after this row, and after the further rows that are stored with it.
+    /// Appends the balances after this row, and those of the following rows that are stored together with it.
     fn balances_from(&self, row: usize, balances: &mut Vec<Both>);
 
     /// Returns, in order, the blocks that may contain at least one key from each list in `conditions`.
@@ -134,7 +135,8 @@ impl OldEvents for OldChapter<'_> {
     }
 }
 
-/// Acts as [`OldEvents::row`], and copies the row's block if the reader has just read `earlier` other rows of it.
+/// Acts as [`OldEvents::row`]. `earlier` is the number of rows that the reader has just read from the same block. If
+/// there are enough of them, the whole block is copied.
 fn row_of_block(chapter: &OldChapter<'_>, row: usize, earlier: usize) -> Option<EventRow> {
     let (position, row_bits) = (row - chapter.rows().start, chapter.reader().row_bits());
     if chapter.footer().version != CHAPTER_VERSION {
@@ -184,7 +186,8 @@ fn single_row(chapter: &OldChapter<'_>, block: Range<usize>, nth: usize) -> Opti
     Some(EventRow::of_bytes(Block::parse(&bytes, 1)?.row(0)))
 }
 
-/// Returns the encoded balances of the rows that share an entry in the table of offsets with this position.
+/// Returns the encoded balances of the run of rows that contains this position. A run is the rows between two entries
+/// of the offset table.
 fn balances_around(chapter: &OldChapter<'_>, position: usize) -> Option<Vec<u8>> {
     let end = chapter.section_bytes(BALANCES);
     chapter.bytes(
@@ -211,7 +214,7 @@ mod tests {
         Reader::new(PageCache::new(0), BLOCK_ROWS.ilog2())
     }
 
-    /// Returns a chapter with one block, which takes 17 pages, of which these are cached.
+    /// Returns a chapter with one block of 17 pages. Only the given pages are cached.
     fn chapter(reader: &Reader, pages: impl IntoIterator<Item = usize>) -> OldChapter<'_> {
         let mut bytes = Vec::new();
         rows::pack(&Vec::from_iter((0..BLOCK_ROWS).map(row)), &mut bytes);

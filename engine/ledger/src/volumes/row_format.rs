@@ -1,4 +1,4 @@
-//! The ids and keys that index volumes take from a ledger's chapters.
+//! Extracts from a ledger's chapters the ids and the search keys that index volumes store.
 
 use journal::chapter::ChapterFile;
 use journal::volumes::row_format::{RowFormat, VolumeKeys};

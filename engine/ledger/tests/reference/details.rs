@@ -1,4 +1,5 @@
-//! The model of details. It knows nothing of the pieces in which they travel.
+//! The reference model of details (attachments, value dates and conditions). It ignores how a request encodes them in
+//! pieces.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,7 +23,8 @@ pub(crate) struct Expected {
     pub(crate) value_date: u64,
     pub(crate) hold: Option<HoldState>,
     pub(crate) ended_by: u128,
-    /// The versions that the transfer has left in its two accounts, which stand for their balances.
+    /// The versions of the transfer's two accounts right after the transfer. A version is a hash of an account's
+    /// balances.
     pub(crate) versions: [u64; 2],
 }
 
@@ -39,7 +41,7 @@ trait Owner: Event {
     const EXISTS: u32;
     fn id(&self) -> u128;
     fn accounts(&self) -> [u128; 2];
-    /// Returns the ledger in which the event would book, unless it names a wrong one.
+    /// Returns the ledger in which the event would be booked, or `None` if the event names the wrong ledger.
     fn booked_in(&self, state: &State) -> Option<u32>;
 }
 
@@ -235,7 +237,8 @@ impl DetailedModel {
         }
     }
 
-    /// Closes a ledger that has accounts through a time, when the clock shows `now`.
+    /// Closes a ledger's period up to and including a time. The ledger must have accounts, and `now` is the current
+    /// time.
     pub(crate) fn close(&mut self, ledger: u32, through: u64, now: u64) -> PutStatus {
         match self.plain.state.closed.entry(ledger).or_default() {
             closed if through <= *closed => PutStatus::Exists,
