@@ -47,7 +47,7 @@ pub struct Reassignment {
     pub(crate) volumes: u64,
 }
 
-/// A reason to refuse a reassignment that does not depend on the ledgers' contents.
+/// A reason to refuse a reassignment, regardless of what the ledgers contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each message documents its variant")]
 pub enum Flaw {
