@@ -154,8 +154,8 @@ fn check_commands(shell: &Shell, mut write: impl FnMut()) {
         "hits",
         "unused",
     );
-    // The command may query a follower that still has the first entry. A follower keeps a segment
-    // until the store has all of its entries, and only further writes make the leader upload more.
+    // The command may query a follower that still has the first entry. A follower keeps a segment until the store has
+    // all of its entries, and the leader uploads more only after further writes.
     let report = eventually(|| {
         write();
         let report = shell.report("debug log --count 1").1;

@@ -1,4 +1,5 @@
-//! Tests that `quorate export` writes every transfer once, and balances that are their sums.
+//! Tests that `quorate export` writes every transfer exactly once, and that the exported balances equal the sums of
+//! those transfers.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -33,7 +34,7 @@ fn rows(dir: &Path) -> Vec<Row> {
         .collect()
 }
 
-/// Returns an id or an amount, whichever of its columns has it.
+/// Returns an id or an amount from whichever column holds it. A very large amount is in a second column.
 pub(crate) fn number(row: &Row, name: &str) -> u128 {
     let bytes = match &row[name] {
         Field::Decimal(decimal) => decimal.data(),
@@ -172,7 +173,7 @@ fn balances_fit_the_transfers_under_load_and_another_history_is_refused() {
 
 /// Books exchanges between the two groups until told to stop. Each has the ids `2n` and `2n + 1`, and the amount 1.
 fn exchange(mut http: Http, next: &AtomicU64, is_over: &AtomicBool) {
-    // The limit ends the payers if the reader has failed.
+    // The limit on ids ends this thread even if the reader has failed and never sets the flag.
     while !is_over.load(Ordering::Relaxed) && next.load(Ordering::Relaxed) < 6_000 {
         let id = next.fetch_add(2, Ordering::Relaxed);
         let mut legs = [transfer(id, 1, 2, 1, 1), transfer(id + 1, 3, 4, 1, 2)];

@@ -1,4 +1,4 @@
-//! Takes a ledger that has all features through every procedure, on real processes.
+//! Takes a ledger that uses all features through every operator procedure, on real processes.
 //!
 //! Data is most often lost where two features meet, such as evicted history (old transfers that only
 //! the object store has) and a rotation of keys. The test therefore has two tables, [`FEATURES`] and
@@ -6,8 +6,8 @@
 //! is used again, and every interface must answer as the model does. A procedure destroys all keys,
 //! stores and disks that, according to the manual, are not needed after it.
 //!
-//! One ledger goes through all procedures in turn. If `OLDER_QUORATE` names the binary of the last
-//! release, that founds the ledger, and the first procedure is a rolling upgrade.
+//! One ledger goes through all procedures in turn. If `OLDER_QUORATE` names the binary of the last release, that binary
+//! creates the ledger, and the first procedure is a rolling upgrade.
 #![expect(clippy::print_stderr, reason = "a failure needs the steps before it")]
 
 mod customers;
@@ -44,8 +44,8 @@ fn a_ledger_with_all_features_goes_through_each_procedure() {
     PROCEDURES.iter().for_each(|one| bank.undergo(one));
 }
 
-/// `QUORATE_SEQUENCES` lists the seeds, and `.ci/feature-matrix` sets it. The last release founds the
-/// ledgers of the odd seeds.
+/// `QUORATE_SEQUENCES` lists the seeds, and `.ci/feature-matrix` sets it. For odd seeds, the last release creates the
+/// ledger.
 #[test]
 #[ignore = "slow"]
 fn a_ledger_goes_through_random_sequences_of_procedures() {
@@ -74,7 +74,7 @@ fn last_release() -> Option<PathBuf> {
 
 /// The running processes, and the model that predicts their answers.
 struct Bank {
-    /// This comes first, so that its processes end before their folder is removed.
+    /// This field comes first, so that it is dropped first, and its processes end before their folder is removed.
     memory: Memory,
     deployment: Deployment,
     model: Model,
@@ -84,7 +84,7 @@ struct Bank {
     later_buckets: Buckets,
 }
 
-/// Which of the object stores after the first are buckets. The others are folders, which are much
+/// The choice of which object stores, after the first one, are buckets. The other stores are folders, which are much
 /// faster than the test's bucket servers.
 enum Buckets {
     None,
@@ -93,7 +93,7 @@ enum Buckets {
 }
 
 impl Bank {
-    /// Founds a ledger with all features, and upgrades it if an older release has founded it.
+    /// Creates a ledger with all features. If an older release has created it, this upgrades it too.
     fn open(older: Option<PathBuf>, seed: u64) -> Self {
         let mut bank = Self::found(older, seed);
         if bank.deployment.older.is_some() {
@@ -147,7 +147,7 @@ impl Bank {
         }
     }
 
-    /// Runs a step. The last name in the output of a failed test is that of the failed step.
+    /// Runs a step, and prints its name. If the test fails, the last name in the output identifies the failed step.
     fn step(&mut self, name: &str, step: fn(&mut Self)) {
         eprint!("{name}");
         let began = SystemClock.now();
@@ -168,7 +168,7 @@ impl Bank {
         expected
     }
 
-    /// Sends a new transfer, which must get this status from the model too.
+    /// Sends a new transfer. Both the ledger and the model must give it this status.
     #[track_caller]
     fn pay(&mut self, accounts: (u128, u128), amount: u128, status: Status) -> Transfer {
         let transfer = self.model.transfer(accounts.0, accounts.1, amount);

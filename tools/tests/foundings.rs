@@ -1,5 +1,5 @@
-//! Tests on real processes that different histories never mix: those of two separately founded clusters, of a copy
-//! and its original, or of two state machines.
+//! Tests on real processes that different histories never mix. The histories come from two separately founded clusters,
+//! from a copied cluster and its original, or from two different state machines.
 
 use std::fs;
 
@@ -60,7 +60,7 @@ fn a_copy_of_a_running_sole_node_with_several_groups_needs_an_accepted_loss() {
     cluster.remote().await_health();
     cluster.signal(0, rustix::process::Signal::STOP);
     copy(cluster.path("node-1"), cluster.path("running"));
-    // The original itself starts after a crash.
+    // The original folder must still start after a crash.
     cluster.start(0, "").says("is running");
     cluster.stop(&[0]);
     copy(cluster.path("node-1"), cluster.path("stopped"));
@@ -93,7 +93,8 @@ fn a_copy_writes_to_the_originals_store_only_when_it_takes_over() {
     copy(cluster.path("original"), cluster.path("node-1"));
     let objects = |cluster: &Cluster| crate::processes::files_below(&cluster.path("store"));
     let before = objects(&cluster);
-    // The second start finds a folder that looks like an original, and the third no record of the copy.
+    // The copy must be detected at every start, although at the second start the folder looks like an original, and at
+    // the third its record of being a copy is deleted.
     for id in [2, 3, 4] {
         if id == 4 {
             cluster.stop(&[0]);

@@ -156,7 +156,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
     );
     let again = two.write("/v1/transfers?timeout_ms=60000", &payment);
     assert!(again == ["exists"] || again == ["created"], "{again:?}");
-    // The write that waits for its third copy holds up no other.
+    // The write that is waiting for its third copy does not block other writes.
     assert_eq!(one.pay(&[transfer(11, 1, 2, 1, 1)]), ["created"]);
     assert_eq!(one.get("/v1/accounts/2")["credits_posted"], "51");
 }

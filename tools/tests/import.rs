@@ -139,8 +139,7 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
         timeout: 86_400.into(),
         ..transfer(45, 2, 11, 12).with_flags(Flags::PENDING | Flags::LINKED)
     };
-    // Each balancing transfer reserves the one unit that its account has, and the account then spends
-    // more.
+    // Each balancing transfer reserves the single unit that its account has. The account then spends more than that.
     let balancing = |id, side| Transfer {
         timeout: 86_400.into(),
         amount: 1_000.into(),

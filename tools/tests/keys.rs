@@ -121,7 +121,8 @@ fn without_keys_they_are_in_all_files_and_in_none_once_the_node_is_healthy_with_
     let (cold, check) = (bank.cold(), "keys check --keys file:k");
     bank.fails(&format!("{check} {cold}"), &["IN CLEAR"]);
 
-    // A copy from before the encryption is only reported, because nothing may destroy it.
+    // An unencrypted safety copy from before the encryption is only reported, because Quorate must never destroy such a
+    // copy.
     bank.shell("mkdir -p n/set-aside/1-core-000");
     let node = bank.start(Some("file:k"));
     until("the node names the copy", || {
@@ -150,7 +151,7 @@ fn a_log_that_cannot_be_copied_is_reported_until_a_later_start_encrypts_it() {
     let node = bank.start_with(None, "");
     bank.open_accounts();
     drop(node);
-    // A moved log counts as complete only after a start has confirmed it.
+    // The log of a moved folder counts as complete only after the node has started and confirmed it.
     bank.shell("cp -a n moved && rm -r n && mv moved n");
     let (check, mut is_first) = ("keys check --keys file:k --data-dir n", true);
     until("a start has encrypted the log", || {

@@ -18,11 +18,11 @@ use crate::processes::{
 };
 use crate::shell::trouble;
 
-/// The number of transfers after which the eight chapters (files of transfers) of the first index
-/// volume are old history, which may be evicted from the disk.
+/// After this many transfers, the first eight chapters (files of transfers) are old enough to be evicted from the disk.
+/// These eight share one index, which is called a volume.
 const TRANSFERS: u128 = 26 * CHAPTER_ROWS;
 const VOLUME_ROWS: u64 = 8 * CHAPTER_ROWS as u64;
-/// The number of transfers in the first volume, whose other rows have the two attachments and their changes.
+/// The number of transfers in the first volume. Its other four rows hold the two attachments and their changes.
 const VOLUME_TRANSFERS: u128 = VOLUME_ROWS as u128 - 4;
 
 /// Waits until the status reports a trouble with these words, and checks that the cluster is never
@@ -46,7 +46,8 @@ fn old_chapters(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns a node whose oldest volume, and the log from which it could be rebuilt, are only in the object store `store`.
+/// Returns a node that has evicted its oldest volume. Both the volume and the log from which it could be rebuilt are
+/// only in the object store `store`.
 fn with_evicted_history() -> Cluster {
     let mut cluster = Cluster::of(1).formatted();
     cluster.start(0, &format!("--cold @store {EVICTING}"));
@@ -139,7 +140,7 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
     let exported = cluster.remote().document("export --out lake");
     assert_eq!(exported["rows_lost"]["0"], rows, "{exported}");
     assert_eq!(exported["transfers"], (TRANSFERS - VOLUME_TRANSFERS) as u64);
-    // The export keeps its copy of the lost attachment, but not of the erased one.
+    // The export keeps its copy of the lost attachment, but drops its copy of the erased attachment.
     assert_eq!(exported_descriptions(cluster, 0), ["\"Savings\""]);
     cluster.kill(0);
     cluster.wipe(0).unwrap();
@@ -175,7 +176,8 @@ fn a_cluster_that_was_formatted_again_leaves_its_forerunners_store_alone() {
         |cluster: &Cluster| cluster.local().document("backup ls --cold @store")["segments"].clone();
     let before = segments(&cluster);
 
-    // With the old store, the node would refuse to found the cluster again.
+    // Found a new cluster with the same number. Its first start has no store, because the node would refuse to found a
+    // cluster on the old cluster's store.
     cluster.format(0);
     cluster.start(0, "");
     create_accounts(&mut cluster.client(1));

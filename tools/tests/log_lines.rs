@@ -18,8 +18,8 @@ use crate::processes::{
 };
 use crate::shell::trouble;
 
-/// Returns the log file and the offset at which a transfer is stored. The transfer must be the last
-/// of its batch, because that one is never packed.
+/// Returns the log file and the offset at which a transfer is stored. The transfer must be the last of its batch,
+/// because the log stores the last transfer verbatim.
 fn location_of(dir: &Path, id: u128) -> (PathBuf, u64) {
     let wanted = transfers(id, 1);
     let wanted = wanted.as_bytes();

@@ -192,7 +192,7 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     );
     site.pay(1, 2);
 
-    // Node 2 is down during the change, and returns to find only node 4, which it does not know.
+    // Node 2 is down during the change. When it returns, the only running peer is node 4, which it has never heard of.
     site.kill(2);
     done(site.join(4, ""));
     site.start(4, "");

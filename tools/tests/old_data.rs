@@ -1,4 +1,4 @@
-//! Tests that the folders and stores which the releases wrote open whole, and can be used further.
+//! Tests that the data folders and object stores written by earlier releases open without loss, and remain usable.
 //!
 //! The fixtures are in the folder `old_data`, whose README says what they hold. Most tests exist once
 //! for each release.
@@ -54,7 +54,7 @@ fn each_replica_replays_its_log_to_the_old_digest(release: &str) {
     }
 }
 
-/// This version reads the files of every earlier release.
+/// Tests that the current version reads the files of an earlier release.
 fn a_killed_cluster_rises_by_itself_and_ends_its_chains_whole(release: &str) {
     let mut fixture = Fixture::unpack(release, "cluster");
     let chapters = fixture.chapters(0);
@@ -135,7 +135,8 @@ fn a_backup_without_snapshots_is_replayed_from_level_0_across_every_rise() {
 
 const NAME: [u8; 16] = *b"Erika-Mustermann";
 
-/// Starts a cluster of level 6, gives an account of group 0 a description, raises the level, and erases the description.
+/// Starts a cluster at format level 6, gives an account of group 0 a description, raises the level, and erases the
+/// description.
 fn erase_after_the_upgrade(name: &str, flags: &str) -> Fixture {
     let mut fixture = Fixture::unpack("7cfc63dd", name);
     fixture.start_all(&format!("--cold-compression none --take-over {flags}"));
@@ -150,7 +151,8 @@ fn erase_after_the_upgrade(name: &str, flags: &str) -> Fixture {
     fixture
 }
 
-/// Erases a text of level 6 in a cluster without a store, and checks that its log archive loses nothing but that text.
+/// Erases a description that was written at format level 6, in a cluster without a store. Checks that the archived log
+/// loses nothing but that text.
 fn blank_an_archive() -> Fixture {
     let fixture = erase_after_the_upgrade("tiers", "--log-archive-max 1GiB");
     let mut client = fixture.cluster.client(2);
@@ -241,7 +243,7 @@ fn ledgers_with_both_upper_tiers_are_backed_up_and_restored() {
 }
 
 const FOOTER_BYTES: usize = 256;
-/// The offset in a chapter's footer of its tier, which is 3 in a part of a tier-2 index.
+/// The offset of the tier in a chapter's footer. The value there is 3 if the file is a part of a tier-2 index.
 const TIER_OFFSET: usize = 12;
 
 #[test]

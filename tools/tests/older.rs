@@ -1,8 +1,8 @@
 //! Tests upgrades in place with the real programs of the releases, and with chapters of the real size.
 //!
-//! The fixtures of `old_data` are unpacked, so their nodes start as moved ones do. These folders stay
-//! where their programs wrote them. `EARLIER_QUORATES` lists the programs from the oldest to the newest,
-//! separated as in `PATH`, and `.ci/older` builds them.
+//! The fixtures of `old_data` are unpacked from archives, so their nodes see a moved folder. In these tests, the
+//! folders stay where the older programs wrote them. `EARLIER_QUORATES` lists the programs from the oldest to the
+//! newest, separated as in `PATH`, and `.ci/older` builds them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,7 +23,7 @@ use crate::processes::{
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_quorate");
 const BATCH: u128 = 200;
-/// The number of batches that fills a chapter and leaves some transfers outside of it.
+/// The number of batches that fills one chapter, with some transfers left over.
 const BATCHES: u64 = 350;
 
 #[test]
@@ -85,10 +85,13 @@ fn upgrade_stopped(older: &Path) {
     check_backup(&cluster, &[2 * BATCHES]);
 }
 
-/// Each node leads one group at first, so both versions compress segments for the same store. The leader
-/// of group 0 changes from the release to the current version, back to the release, and again.
+/// Each node leads one group at first, so both versions compress segments for the same store.
+///
+/// The leader of group 0 runs the release, then the current version, then the release again, and finally the current
+/// version.
 fn upgrade_running(older: &Path, codec: &str) {
-    // The release is not optimized, and would miss the short election timeout of other tests.
+    // The release's binary is built without optimization, and is too slow for the short election timeout of other
+    // tests.
     let timers = "--election-timeout 2s --cold-every 1s";
     let flags =
         format!("{timers} --snapshot-after 256KiB --cold @store --cold-compression {codec}");

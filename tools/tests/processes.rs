@@ -22,12 +22,14 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(crate) const CLUSTER: u64 = 5;
 
-/// The variable that selects the miniature configuration, and gives the rows of a chapter. All
-/// processes that use the files or the store of a cluster need the same value.
+/// The environment variable that selects the miniature configuration for tests.
+///
+/// Its value is the number of rows in a chapter. All processes that use the files or the store of a cluster need the
+/// same value.
 pub(crate) const MINIATURE: &str = "QUORATE_MINIATURE";
 /// The rows of a chapter (a file of transfers), unless a test chooses another number.
 pub(crate) const CHAPTER_ROWS: u128 = 1_024;
-/// The rows of a chapter in a released program. They suit a test that sends very many transfers.
+/// The number of rows in a chapter in production. This size suits a test that sends very many transfers.
 pub(crate) const PRODUCTION_CHAPTER_ROWS: u128 = 65_536;
 
 /// Returns a command that runs `quorate` in the miniature configuration. The benchmarks and the demo
@@ -118,8 +120,8 @@ pub(crate) fn large_transfers(first: u128, count: u128) -> Vec<Transfer> {
     transfers
 }
 
-/// Returns the body of a request that makes the log grow by `bytes`, which cannot be compressed. Its
-/// transfers are invalid, so they add no rows.
+/// Returns the body of a request that adds `bytes` of incompressible data to the log. Its transfers are invalid, so
+/// they add no rows.
 pub(crate) fn filler(bytes: usize) -> Vec<u8> {
     let mut random = SplitMix64::new(SystemClock.wall());
     let mut transfer = || {
@@ -142,7 +144,7 @@ pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     eventually(|| is_so().then_some(()).ok_or_else(|| what.to_owned()));
 }
 
-/// Repeats an attempt until it finds something, and otherwise fails with its last error.
+/// Repeats an attempt until it succeeds. After the timeout, it fails with the attempt's last error.
 #[track_caller]
 pub(crate) fn eventually<T>(attempt: impl FnMut() -> Attempt<T>) -> T {
     eventually_within(TIMEOUT, attempt)
@@ -226,7 +228,7 @@ pub(crate) fn wrapped(wrapper: &[&str]) -> Command {
     command
 }
 
-/// Returns a command that runs `quorate` after these commands of the shell, such as `ulimit`.
+/// Returns a command that runs these shell commands, such as `ulimit`, and then `quorate`.
 pub(crate) fn limited(limits: &str) -> Command {
     wrapped(&["sh", "-c", &format!("{limits} && exec \"$0\" \"$@\"")])
 }

@@ -1,4 +1,5 @@
-//! Tests that a node keeps the protections that it has had, and that other users cannot read its data.
+//! Tests that a node refuses to start without a protection that it had before, and that other users cannot read its
+//! data.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -16,7 +17,7 @@ use crate::shell::trouble;
 
 const CREDENTIALS: &[(&str, &str)] = &[("AWS_ACCESS_KEY_ID", "x"), ("AWS_SECRET_ACCESS_KEY", "y")];
 
-/// Returns the flag `--cold` for an S3 bucket without object lock, whose server finds nothing.
+/// Returns the flag `--cold` for a mock S3 bucket without object lock, which answers that nothing is found.
 fn bucket_without_locks() -> String {
     let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = server.local_addr().expect("it is bound");
@@ -128,7 +129,7 @@ fn a_node_goes_without_its_backup_only_on_purpose() {
 #[test]
 fn the_backup_of_the_last_release_is_remembered_too() {
     let mut cluster = Cluster::of(1).formatted();
-    // That release wrote this file when it had found its store, but did not write the marker that a store was used.
+    // That release wrote this file once it had found its store, but wrote no separate marker that a store was used.
     fs::write(cluster.path("node-1/cold-store"), "").expect("a file");
     for _ in 0..2 {
         let parts = ["E1008", "--cold", "cold-used"];

@@ -108,7 +108,8 @@ fn a_flag_that_stays_in_a_unit_accepts_no_second_loss() {
     );
     cluster.start(2, "");
     until("the record is gone", || !record.exists());
-    // While the group is halted, a restart does not consume the flag, so it still takes effect.
+    // While the group is halted, a restart does not use up `--accept-loss`, so the flag still takes effect at the
+    // second start.
     cluster.start(2, FLAG);
     await_port(cluster.address(2));
     cluster.start(2, FLAG);
@@ -132,7 +133,7 @@ fn matches_in_log(core: &Path, wanted: &[u8]) -> Vec<(PathBuf, usize)> {
 fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
     const LOST: u128 = 0x1057_1057_1057_1057_1057_1057_1057_1057;
     const BEHIND: u128 = 0xBE41_BE41_BE41_BE41_BE41_BE41_BE41_BE41;
-    // The snapshot of a clean stop would replace the damaged entries.
+    // Turn snapshots off, because the snapshot at a clean stop would replace the entries that the test damages.
     let (mut cluster, all) = with_payments(Cluster::of(3).flags("--snapshot-after 0").started());
     let folders = [0, 1, 2].map(|node| cluster.folder_of(node));
     [LOST, BEHIND].into_iter().for_each(|id| pay(&all, id, 1));

@@ -67,12 +67,12 @@ fn a_decider_that_was_put_back_leaves_older_payments_to_their_payer() {
     let _request = hold(&mut bank, &payment, THIRD, US);
     bank[DE].kill(0);
     bank[THIRD].signal(0, Signal::CONT);
-    // The decider cannot know whether it has posted that payment since the copy was made.
+    // After its restore from the copy, the decider cannot know whether it had committed that payment.
     restore(&mut bank, decider);
     bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
 
-    // The round in which the payee ends this younger payment asks the decider about both.
+    // Abandon a younger payment. When the payee's region resolves it, that region asks the decider about both payments.
     let older = open_transactions(&bank, US);
     let event = Transfer::new(77, bank.regions[US].ledger(), 1).between(PAYER, PAYEE);
     let number = transaction::numbers::first(49, 1, 1, 0, [&event].into_iter());

@@ -31,7 +31,7 @@ use crate::shell::{Shell, trouble};
 /// The cluster id that every restored cluster gets.
 const NEW: u64 = 6;
 
-/// A running node of two groups, the store of its backup, and a shell in their folder.
+/// A running node with two groups, the store that holds its backup, and a shell in the folder of both.
 struct Site {
     old: Cluster,
     shell: Shell,
@@ -80,7 +80,7 @@ impl Site {
         )
     }
 
-    /// Makes the transfers up to the id `last`, and returns the time of that one once it is stored.
+    /// Makes the transfers up to the id `last`, waits until the backup has them, and returns the time of the last one.
     fn pay(&mut self, first: u128, last: u128) -> String {
         for batch in transfers(first, last + 1 - first).chunks(8_000) {
             create_transfers(&mut self.client, batch);
@@ -136,7 +136,8 @@ fn timestamp(client: &mut Client, id: u128) -> u64 {
         .get()
 }
 
-/// Checks that the third node's log and the status name the cause, which is that it was restored to `time`.
+/// Checks that the third node's log and the status both explain its refusal: it was restored to a different time than
+/// its peers.
 fn is_refused_for_its_time(site: &Site, mut third: Node, nodes: &[NodeAddress], time: &str) {
     third.log.says("not restored to the same time");
     let both = format!("--addresses {},{}", nodes[0].address, nodes[2].address);
@@ -389,7 +390,7 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
 
     fs::rename(site.path("store"), site.path("away")).unwrap();
     site.old.signal(0, Signal::STOP);
-    // The node may have made the folder again before it was stopped.
+    // The node may have recreated the store's folder before it was stopped.
     drop(fs::remove_dir_all(site.path("store")));
     let mut running = Standby::start(&site, &nodes, "running");
     running.says("cannot follow");

@@ -1,4 +1,4 @@
-//! Tests that no holder of a certificate and no local user can affect the others.
+//! Tests that neither a certificate holder nor a local user can interfere with other clients.
 
 mod local_users;
 mod operations;

@@ -1,5 +1,5 @@
-//! Tests a region's rules on real processes, by following the manual's procedure completely, partly and
-//! wrongly.
+//! Tests a region's rules on real processes. The tests follow the manual's procedure, and also leave out steps or get
+//! them wrong.
 
 pub(crate) mod border;
 mod copies;
@@ -277,7 +277,7 @@ fn rules_are_tried_counted_enforced_explained_reported_and_audited() {
     );
 }
 
-/// Freezes an account whose chain then fails, and finds each step in the audit trail.
+/// Freezes an account, checks that a chain with that account then fails, and finds each step in the audit trail.
 fn freeze_and_audit(office: &Office, http: &mut Http) {
     let checkpoint = office.json("rules log")["checkpoint"]
         .as_str()

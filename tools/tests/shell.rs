@@ -118,8 +118,10 @@ impl Shell {
         serde_json::from_str(&self.text(&format!("{line} --output json"))).expect("it is JSON")
     }
 
-    /// Runs a benchmark that must pass, and returns its report. A stalled machine may count nothing in a
-    /// short run, which is therefore repeated for longer while one of the counts at these JSON pointers is 0.
+    /// Runs a benchmark that must pass, and returns its report.
+    ///
+    /// On a stalled machine, a short run may complete nothing. So the run is repeated with a longer duration while any
+    /// count at these JSON pointers is 0.
     #[track_caller]
     pub(crate) fn measure(&self, line: &str, counts: &[&str]) -> Value {
         for duration in ["500ms", "2s", "8s", "32s"] {
@@ -172,7 +174,7 @@ impl Shell {
     }
 }
 
-/// Finds a trouble of this kind in a status, whose text contains `part`.
+/// Finds a trouble (a lasting problem) in a status. It must be of this kind, and its text must contain `part`.
 pub(crate) fn trouble<'a>(status: &'a Value, kind: &str, part: &str) -> Option<&'a Value> {
     let has_part = |one: &Value| one["text"].as_str().is_some_and(|text| text.contains(part));
     let mut troubles = status["troubles"].as_array()?.iter();

@@ -385,10 +385,11 @@ fn two_lost_splits_are_repeated_although_the_group_of_the_first_has_vanished() {
     );
 }
 
-/// Returns a stopped cluster of two nodes in which group 0 has lost the split of ledger 7. Its files on
-/// both nodes are copies from before the split. The second node's copy is older than the first node
-/// remembers, so the group halts until the loss is accepted. With `is_child_halted`, the second node has
-/// also lost the new group.
+/// Returns a stopped cluster of two nodes in which group 0 has forgotten that ledger 7 was split off.
+///
+/// The files of group 0 on both nodes are copies from before the split. The second node's copy is older than the first
+/// node remembers, so the group halts until the loss is accepted. With `is_child_halted`, the second node has also lost
+/// the new group.
 fn with_lost_split(is_child_halted: bool) -> Cluster {
     let mut cluster = Cluster::of(2).cores(2).started();
     let mut lost = [0, 1].map(|node| cluster.folder_of(node).join("core-000"));
@@ -438,7 +439,7 @@ fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
     assert_only_the_new_group_books(&cluster);
 }
 
-/// Returns a cluster whose group 0 has lost its split, and refuses payments because the new group is halted.
+/// Returns a cluster whose group 0 has forgotten its split. It refuses payments, because the new group is halted.
 fn waiting_for_the_new_group() -> Cluster {
     let mut cluster = with_lost_split(true);
     cluster.start(1, "");
@@ -678,7 +679,8 @@ fn the_groups_of_many_splits_assign_disjoint_timestamps() {
 
 #[test]
 fn a_cursor_that_no_url_can_hold_is_accepted_as_a_header() {
-    // The cursor names groups that the cluster lacks, so a request that gets as far as the stream is a conflict.
+    // The cursor names groups that the cluster lacks, so the answer is a conflict if the request gets as far as reading
+    // the stream.
     let cluster = Cluster::of(1).groups(300).with_http().started();
     let group = |group| format!("{group}_120000-0-5f3c09d1a2b47e66_1798520000000000000-1a2b3c4d");
     let cursor = Vec::from_iter((0..2_400).map(group)).join(".");

@@ -195,7 +195,7 @@ const DOCTOR: [&str; 6] = [
     "--data-dir",
 ];
 
-/// Formats a node and runs it until it is healthy. `command` makes each of the commands.
+/// Formats a node and runs it until it is healthy. `command` builds each command that is run.
 fn serve_until_healthy(command: impl Fn(&[&str]) -> Command, folder: &str, flags: &str) {
     let address = free_address(1).to_string();
     let format = format!("format --cluster 5 --node 1 --nodes 1={address} --segment 4MiB");

@@ -189,7 +189,7 @@ fn the_api_of_the_first_node_with_tls_reaches_a_leader_without_it() {
     let mut cluster = Cluster::of(3).with_http().started();
     create_accounts(&mut cluster.client(1));
     certificates(cluster.folder());
-    // Node 3 has the lowest rank, so it does not lead when it has restarted.
+    // Node 3 is the least preferred leader, so it does not lead after its restart.
     cluster.signal(2, Signal::TERM);
     cluster.wait(2).expect("it is ours");
     cluster.start(2, "--tls tls/node-# --plain-too");

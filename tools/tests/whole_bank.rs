@@ -1,4 +1,4 @@
-//! Tests that regions are run as one bank: seen from any node, changed without a restart, traced and
+//! Tests that several regions can be operated as one bank: viewed from any node, changed without a restart, traced and
 //! planned. Each region is a cluster of real processes.
 
 mod maps;

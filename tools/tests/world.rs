@@ -62,7 +62,8 @@ fn only_reports_leave_a_region_whose_customers_pay_at_home() {
     );
 }
 
-/// Packed rows alone stay below the bound, because relays and compression depend on measured times.
+/// The compact encoding of rows must meet the bound on its own, because relaying and compression are turned on by
+/// measured times, which a test cannot rely on.
 #[test]
 fn long_links_carry_at_most_half_of_the_transfers_bytes() {
     let report = run_in_one_country("--abroad 0 --rate 50000 --duration 2s");

@@ -1,8 +1,8 @@
-//! The bank's mix, which customers send over HTTP while the operator carries out a procedure.
+//! A bank's workload, which simulated customers send over HTTP while the operator carries out a procedure.
 //!
-//! The mix has payments, holds, posts, linked fees and exchanges, with random ids. The customers have
-//! little money, so many payments are refused. They have their own ledgers and their own model, which
-//! therefore predicts every answer whatever else the test books meanwhile.
+//! The workload has payments, holds, posts, linked fees and exchanges, with random ids. The customers have little
+//! money, so many payments are refused. They have their own ledgers and their own model, so that model predicts every
+//! answer, whatever else the test books meanwhile.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufReader};
@@ -46,7 +46,7 @@ pub(super) struct Customers {
 }
 
 struct Request {
-    /// The chains, each with the status that the model gives it, and those that a repetition may get.
+    /// The chains. Each comes with the status that the model gives it, and the statuses that a repetition may get.
     chains: Vec<(Vec<Transfer>, Status, &'static [Status])>,
     body: String,
     /// The wall-clock time of the answer, or `None` while the outcome is unknown.
@@ -114,8 +114,8 @@ impl Customers {
         });
     }
 
-    /// Repeats the requests of the last procedure in their order. Those that were answered must be
-    /// recognised, unless the cluster was restored to an earlier time.
+    /// Repeats the requests that were sent during the last procedure, in their order. The ledger must recognise each
+    /// answered request as a repetition, unless the cluster was restored to an earlier time.
     pub(super) fn settle(&mut self, deployment: &Deployment, restored_to: Option<u64>) {
         let (mut api, kept_until) = (Api::of(deployment), restored_to.unwrap_or(u64::MAX));
         for mut request in std::mem::take(&mut self.requests) {
@@ -151,7 +151,7 @@ impl Customers {
         transfer.between(debit, credit).with_amount(amount)
     }
 
-    /// Returns the next chain, of each kind as often as in the workload `bank` of the benchmark.
+    /// Returns the next chain. Each kind of chain is as frequent as in the benchmark's workload `bank`.
     fn chain(&mut self) -> Vec<Transfer> {
         let side = self.random.below(2) as usize;
         let (till, other_till) = (TILLS[side], TILLS[1 - side]);
@@ -200,7 +200,7 @@ impl Customers {
             let repeated: &[Status] = match status {
                 Status::Created => &[Status::Exists],
                 _ if self.model.has_spent(&chain[0]) => &[Status::IdAlreadyFailed],
-                // Only the fee has failed, so a repetition judges the payment before it again.
+                // Only the fee has used up its id, so a repetition evaluates the payment before the fee again.
                 _ => &[Status::IdAlreadyFailed, Status::ExceedsCredits],
             };
             judged.push((chain, status, repeated));
@@ -218,7 +218,7 @@ fn description(id: u128) -> String {
     format!("Invoice {id}")
 }
 
-/// The customers' way to the HTTP API of the nodes. After a failure it goes on with the next node.
+/// The customers' connection to the nodes' HTTP API. After a failure it switches to the next node.
 pub(super) struct Api {
     nodes: VecDeque<(String, SocketAddr)>,
     config: Arc<ClientConfig>,

@@ -27,16 +27,16 @@ pub(super) const WALLET: &str = "client-wallet";
 pub(super) const AUDITOR: &str = "auditor-books";
 pub(super) const OPERATOR: &str = "operator-admin";
 
-/// The cluster of the other region, and its account that the local region may debit.
+/// The cluster number of the other region. The next constant is the account there that the local region may debit.
 pub(super) const REMOTE: u64 = 1;
 pub(super) const SETTLEMENT_REMOTE: u128 = 100_001;
-/// The account of the other region that takes the debt of a payment which the local region has lost.
+/// The other region's suspense account. It is debited for a payment that the local region has lost in a restore.
 pub(super) const SUSPENSE_REMOTE: u128 = 100_003;
 
 pub(super) const SITES: [&str; 3] = ["Chennai", "Pune", "Hyderabad"];
 pub(super) const KEYS: &str = "--keys file:home.keys";
 
-/// The rows of a chapter. They are few, because every procedure is followed by a read of all rows.
+/// The number of rows in a chapter (a file of transfers). It is small, because all rows are read after every procedure.
 pub(super) const CHAPTER_ROWS: u128 = 256;
 
 pub(super) struct Node {
@@ -153,7 +153,7 @@ impl Deployment {
     /// Returns a shell for commands that need no node.
     pub(super) fn local(&self) -> Shell {
         Shell {
-            // The residency lets an export or a standby run only at one of the sites.
+            // The data residency rule lets an export or a standby run only at one of the listed sites.
             variables: &[("QUORATE_LOG", "warn"), ("QUORATE_LOCATION", SITES[0])],
             ..Shell::new(self.base.folder()).with_chapter_rows(CHAPTER_ROWS)
         }
@@ -259,8 +259,8 @@ impl Deployment {
         bucket.chain([folder]).collect()
     }
 
-    /// Returns the address of a store that was never used. It is a folder, unless a locked bucket is
-    /// wanted and there is one.
+    /// Returns the address of a new, unused store. The store is a bucket with object lock if one is wanted and
+    /// available, and otherwise a folder.
     pub(super) fn new_store(&mut self, wants_bucket: bool) -> String {
         self.stores += 1;
         match self.bucket.as_ref().filter(|_| wants_bucket) {
@@ -307,7 +307,7 @@ impl Deployment {
         let retention = if store.starts_with("s3:") {
             "lock:1"
         } else {
-            // A folder has no locks, and the node remembers those of an earlier bucket.
+            // A folder has no object lock, so make the node forget that its earlier bucket had one.
             let _ = std::fs::remove_file(self.path(&node.folder).join("cold-lock-used"));
             "expire:1"
         };
@@ -357,9 +357,10 @@ impl Deployment {
     }
 }
 
-/// Returns a prefix of its own in the first bucket of `QUORATE_MATRIX_BUCKET`, and the bucket's
-/// options. The test servers' bucket is unsuitable, because the S3 mock moto needs over 20 GB for
-/// the ranged reads of old history.
+/// Returns a fresh prefix in the first bucket of `QUORATE_MATRIX_BUCKET`, and the bucket's options.
+///
+/// The test servers' bucket is unsuitable, because the S3 mock moto needs over 20 GB for the ranged reads of old
+/// history.
 fn bucket(seed: u64) -> Option<(String, String)> {
     let buckets = std::env::var("QUORATE_MATRIX_BUCKET").unwrap_or_default();
     let Some(bucket) = buckets.split_whitespace().next() else {

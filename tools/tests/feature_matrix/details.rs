@@ -40,7 +40,7 @@ pub(super) fn define(bank: &mut Bank) {
     shell.text(&format!("account describe {CASH} --erase"));
 }
 
-/// Gives the penniless account a description, which the next [`exercise`] must not find.
+/// Gives the penniless account a description. It is to be erased, so the next [`exercise`] must not find it.
 pub(super) fn describe(bank: &Bank) {
     let line = format!("account describe {PENNILESS} --description {SECRET}-erased");
     bank.deployment.shell(SHOP).text(&line);

@@ -15,7 +15,7 @@ use crate::caller::account;
 use crate::processes::signal;
 use crate::regions::bank::CREATED;
 
-/// Lets the nodes of a site fall silent. The others must go on, and new nodes then replace the lost ones.
+/// Makes the nodes of a site fall silent. The other nodes must keep serving, and new nodes then replace the lost ones.
 pub(super) fn lose_a_site(bank: &mut Bank) {
     let (site, nodes) = (SITES[0], &mut bank.deployment.nodes);
     let lost = Vec::from_iter(nodes.extract_if(.., |node| node.site == site));

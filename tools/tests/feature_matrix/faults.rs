@@ -1,6 +1,6 @@
 //! The faults of processes and disks that the local region must overcome without its operator.
 //!
-//! The simulator combines such faults. Here each strikes real files and sockets once.
+//! The simulator tests combinations of such faults. Here each fault is injected once, into real files and sockets.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ pub(super) fn cut_a_log(bank: &mut Bank) {
     file.and_then(|file| file.set_len(4_096))
         .expect("it is ours");
     bank.deployment.start(at, "");
-    // A node cannot change its cores until its log is truncated past the gap.
+    // A node cannot change its number of cores until its log is truncated past the gap.
     bank.deployment.await_health();
     let mut client = bank.deployment.client(SHOP);
     (0..16).for_each(|_| lengthen_log(&mut client, 1_000_000));

@@ -39,8 +39,8 @@ pub(super) struct Feature {
     pub(super) exercise: fn(&mut Bank),
 }
 
-/// The order matters: features listed before the evicted history have their first rows evicted with
-/// it.
+/// The order matters. The first rows of each feature that precedes the feature "evicted history" are evicted from the
+/// disk together with that history.
 #[rustfmt::skip]
 pub(super) const FEATURES: &[Feature] = &[
     feature("imported rows",                import,               |_| ()),
@@ -88,18 +88,19 @@ const PAYEE_REMOTE: u128 = 100_002;
 /// The code by which the rule with a spending limit matches the spender.
 const SPENDER_CODE: u16 = 7;
 
-/// The length of the long history, whose 31 chapters move the first eight below the horizon.
+/// The number of batches in the *long history*, a bulk of transfers that fills 31 chapter files. That makes the first
+/// eight chapters old enough to be evicted.
 const HISTORY_BATCHES: usize = 250;
 const BATCH_ROWS: u128 = CHAPTER_ROWS / 8;
 
-/// All that the features carry from one step to the next, besides the model.
+/// The state that the features carry from one step to the next, besides the model.
 #[derive(Default)]
 pub(super) struct Memory {
     pub(super) source: Option<Source>,
     pub(super) export: Option<KillOnDrop>,
-    /// The customers of the scenario, whose transfers the bank's model lacks.
+    /// The simulated customers of the scenario test. Their transfers are not in the bank's model.
     pub(super) customers: Option<Customers>,
-    /// The time to which the last procedure has restored the ledger, if that lost the customers' later payments.
+    /// The time to which the last procedure restored the ledger, if that restore lost the customers' later payments.
     pub(super) restored_to: Option<u64>,
     /// The group that has the ledger of euros. After a split, this is the newest group.
     pub(super) group_of_euros: u64,
@@ -109,7 +110,7 @@ pub(super) struct Memory {
     pub(super) rules: (u64, u64),
     /// The month in which the yearly spending limit resets.
     first_month: Option<i8>,
-    /// The checkpoint of the audit trail, and the id of the first transfer that the spending limit has
+    /// The checkpoint of the audit trail. The next field is the id of the first transfer that the spending limit
     /// refused.
     checkpoint: Option<String>,
     refusal: Option<u128>,
@@ -117,7 +118,8 @@ pub(super) struct Memory {
     /// The first leg of each transaction that was booked over HTTP.
     pub(super) described: Vec<Transfer>,
     secret: Option<[u8; 16]>,
-    /// For each ledger, the reader's cursor, and the number of the model's transfers before it.
+    /// For each ledger, the cursor of the reader of changes, and the number of the model's transfers before that
+    /// cursor.
     cursors: BTreeMap<u32, (String, usize)>,
     oldest_changes: Option<String>,
 }
@@ -300,8 +302,10 @@ pub(super) fn void_the_transaction(bank: &mut Bank) {
     }
 }
 
-/// Voids the open transaction, and opens another. The test is its coordinator, and leaves the commit
-/// decision to the other region, so no node ends it within the timeout of the map of regions.
+/// Voids the open transaction, and opens another.
+///
+/// The test acts as the transaction's coordinator, and leaves the commit decision to the other region. No node
+/// therefore ends the transaction before the timeout in the map of regions.
 fn renew_the_transaction(bank: &mut Bank) {
     void_the_transaction(bank);
     let transfer = bank.model.transfer(CASH, MERCHANT, 8);
@@ -347,7 +351,7 @@ pub(super) fn put_rules(bank: &mut Bank) {
     bank.model.totals.insert(SPENDER, most);
 }
 
-/// Checks the version in force, and that the audit trail continues its last checkpoint.
+/// Checks the version of the rules in force, and that the audit trail still matches its last checkpoint.
 fn read_the_rules(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let file = std::fs::read_to_string(bank.deployment.path("r.toml")).expect("it was put");
@@ -427,8 +431,8 @@ fn write_history(bank: &mut Bank) {
         assert!(results.iter().all(|result| result.is_created()));
         bank.model.record_history(&batch);
     }
-    // A chapter leaves the disk only when no snapshot needs it. The nodes also drop the history's log, so
-    // that a new disk cannot get its rows from there.
+    // A chapter leaves the disk only when no snapshot needs it. The nodes must also drop the log entries of the long
+    // history, so that a new disk cannot get those rows from the log.
     let mut client = bank.deployment.client(SHOP);
     (0..12).for_each(|_| lengthen_log(&mut client, 1_000_000));
     until("all nodes have evicted old history", || {
@@ -437,7 +441,7 @@ fn write_history(bank: &mut Bank) {
     });
 }
 
-/// Waits until no node has the oldest rows, so that the next procedure meets evicted history too.
+/// Waits until every node has evicted the oldest rows, so that the next procedure also runs on evicted history.
 fn await_eviction(bank: &mut Bank) {
     bank.deployment.shell(OPERATOR).status_when(have_evicted);
 }
@@ -448,7 +452,7 @@ fn have_evicted(status: &Value) -> bool {
     nodes.filter(has_evicted).count() >= SITES.len()
 }
 
-/// Continues a reader for each group after its cursor, and reads the oldest changes again.
+/// For each group, resumes a reader of changes after its cursor, and also reads the oldest changes again.
 fn read_changes(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let oldest = shell.text(&format!("changes --ledger {EUROS} --count 50"));
@@ -471,7 +475,7 @@ fn read_changes(bank: &mut Bank) {
         let lines: Vec<Value> = text.lines().map(parse).collect();
         if let Some((_, known)) = earlier {
             let new = transfers[known..].iter().filter(|one| one.ledger == ledger);
-            // The stream is that of the whole group, which may have the customers' ledgers too.
+            // The stream covers the whole group, which may have the customers' ledgers too.
             let is_transfer = |line: &&Value| {
                 line["type"].to_string().contains("phase") && line["ledger"] == ledger
             };

@@ -40,8 +40,7 @@ pub(super) trait Interface {
         true
     }
 
-    /// Sends a chain, and returns its outcome: success, or the status of the transfer that failed
-    /// it.
+    /// Sends a chain, and returns its outcome: success, or the status of the transfer that made it fail.
     fn send(&mut self, chain: &[Transfer]) -> String;
 
     fn accounts(&mut self, ids: &[u128]) -> BTreeMap<u128, Balances>;
@@ -116,7 +115,7 @@ fn filter(account: u128) -> AccountFilter {
     }
 }
 
-/// Returns a number that JSON has as a number or as a string.
+/// Returns the value of a JSON number, or of a number in a JSON string.
 #[track_caller]
 pub(super) fn number(value: &Value) -> u128 {
     let number = value.to_string().trim_matches('"').parse();
@@ -139,7 +138,7 @@ fn balances_in(accounts: &Value) -> BTreeMap<u128, Balances> {
     list(accounts).map(of).collect()
 }
 
-/// Returns a transfer as the API and the files of `transfer load` have it.
+/// Returns a transfer in the JSON form that the API and the files of `transfer load` use.
 pub(super) fn to_json(transfer: &Transfer) -> Value {
     let flags = [
         (TransferFlags::LINKED, "linked"),
@@ -203,8 +202,8 @@ impl Interface for LedgerClient {
     }
 
     fn send(&mut self, chain: &[Transfer]) -> String {
-        // Every command with the same certificate registers sessions, which may evict this client's.
-        // An application repeats the call then.
+        // Every command with the same certificate registers sessions, which may evict this client's session. The test
+        // then repeats the call, as an application would.
         let results = eventually(|| {
             let call = self.create_transfers(chain);
             match call.and_then(|pending| pending.wait_for(TIMEOUT)) {

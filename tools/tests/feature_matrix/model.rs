@@ -7,7 +7,7 @@ use engine::{CreateTransferStatus as Status, Transfer, TransferFlags as Flags};
 
 use super::interfaces::Interface;
 
-/// The ledgers of the groups 0 and 1 of the local region, and that of the other region.
+/// The ledgers in group 0 and group 1 of the local region, and the ledger of the other region.
 pub(super) const EUROS: u32 = 2;
 pub(super) const POINTS: u32 = 3;
 pub(super) const DOLLARS: u32 = 1_000;
@@ -42,12 +42,12 @@ pub(super) struct Model {
     pub(super) unsampled: usize,
     /// The credit limit of each account whose debits must not exceed its credits.
     pub(super) credit_limits: BTreeMap<u128, u128>,
-    /// The most that a rule lets an account pay in all.
+    /// The most that a rule lets each account pay in total.
     pub(super) totals: BTreeMap<u128, u128>,
     /// The accounts whose payments a rule refuses.
     pub(super) frozen: BTreeSet<u128>,
     spent: BTreeSet<u128>,
-    /// All chains that were sent, and the number of those that came before the long history.
+    /// All chains that were sent. The next field is the number of chains that were sent before the long history.
     requests: Vec<Vec<Transfer>>,
     old_requests: usize,
     /// The indexes of the long history's samples in `transfers`.
@@ -175,7 +175,7 @@ impl Model {
         accounts
     }
 
-    /// Checks all that an interface answers about the local region.
+    /// Compares everything that an interface answers about the local region with the model.
     pub(super) fn compare(&mut self, interface: &mut dyn Interface) {
         let (name, accounts) = (interface.name(), self.local_accounts());
         let ids = Vec::from_iter(accounts.keys().copied());

@@ -25,7 +25,7 @@ pub(super) struct Procedure {
     pub(super) run: fn(&mut Bank),
 }
 
-/// The first store is the locked bucket, so the procedures that keep it come first.
+/// The first store is the bucket with object lock, so the procedures that keep using that store come first.
 #[rustfmt::skip]
 pub(super) const PROCEDURES: &[Procedure] = &[
     Procedure { name: "a rotation of keys",                  run: rotate_keys },
@@ -312,9 +312,10 @@ fn move_to(bank: &mut Bank, may_be_bucket: bool) {
     delete_the_previous_store_when_healthy(&mut bank.deployment);
 }
 
-/// Deletes from the store the only copy of the oldest chapter (a file of transfers), and a file of the
-/// oldest index over chapters. The chapter is put back from a replica of the store, and the cluster
-/// must rebuild the indexes.
+/// Deletes two objects from the store: the only copy of the oldest chapter (a file of transfers), and a file of the
+/// oldest index over chapters.
+///
+/// The chapter is put back from a replica of the store, and the cluster must rebuild the indexes.
 fn lose_objects(bank: &mut Bank) {
     if !bank.deployment.store.starts_with("file://") {
         move_to(bank, false);
@@ -334,7 +335,7 @@ fn lose_objects(bank: &mut Bank) {
     deployment.local().until(&line, |is_intact, _| is_intact);
 }
 
-/// Makes a last payment, and returns its timestamp when the backup has it.
+/// Makes a last payment, waits until the backup has it, and returns its timestamp.
 pub(super) fn await_backup(bank: &mut Bank) -> u64 {
     let mut caller = bank.deployment.nodes[0].caller(bank.deployment.cluster);
     let last = bank.model.transfer(CASH, CUSTOMER, 2);
@@ -372,7 +373,7 @@ pub(super) fn await_success(processes: Vec<KillOnDrop>) {
     }
 }
 
-/// Kills the nodes and deletes their disks. The export must be started again for the successor.
+/// Kills the nodes and deletes their disks. The export must be started again for the restored cluster.
 pub(super) fn lose_all_disks(bank: &mut Bank) {
     bank.memory.export = None;
     bank.deployment.kill_all();
@@ -459,7 +460,7 @@ fn take_over(bank: &mut Bank) {
     start_successor(bank, false);
 }
 
-/// Renews every certificate of the running cluster, and waits until the shop's old one is refused.
+/// Renews every certificate of the running cluster, and waits until the shop's old certificate is refused.
 pub(super) fn renew_certificates(bank: &mut Bank) {
     let (deployment, tls) = (&bank.deployment, bank.deployment.certificates());
     let stolen = format!("stolen-{}", bank.model.ids(1));

@@ -1,4 +1,5 @@
-//! Tests that a clean stop brings every acknowledged transfer into the backup, or says that it has not.
+//! Tests that a clean stop brings every acknowledged transfer into the backup, or else warns that the backup is
+//! incomplete.
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,10 +12,10 @@ use zerocopy::IntoBytes;
 use crate::cluster::Cluster;
 use crate::processes::{create_accounts, create_transfers, credits, transfers, until};
 
-/// Starts a cluster with two groups and two accounts. After its first restore point, it makes no
-/// periodic one during the test.
+/// Starts a cluster with two groups and two accounts. Its backup interval is so long that the test sees no periodic
+/// restore point after the first.
 fn start(count: u32) -> Cluster {
-    // A stopping node waits for its peers for some election timeouts, which must cover a stall of the machine.
+    // A stopping node waits several election timeouts for its peers. That wait must outlast a stall of the machine.
     let flags = "--cold @store --cold-every 1h --election-timeout 1s";
     let cluster = Cluster::of(count).groups(2).flags(flags).started();
     until("there is a moment", || {
@@ -111,7 +112,7 @@ fn the_last_node_warns_of_changes_in_a_group_that_was_split_off() {
             cluster.status(node)["beside"]["backup"]["newest_ns"].as_u64() > Some(split_at)
         })
     });
-    // This stop brings the founding groups into the backup.
+    // This stop brings the cluster's original groups into the backup.
     assert!(!stop(&mut cluster, &[2]));
     let account = engine::Account::new(9, 3, 1).as_bytes().to_vec();
     cluster

@@ -1,6 +1,8 @@
-//! Deletes the only copy of an old chapter (a file of transfers), and checks the commands, a restore
-//! and the node itself. The tests of a loss are slow, because a node waits 15 s for the missing part of
-//! the stored log before it reports one.
+//! Deletes the only copy of an old chapter (a file of transfers), and checks the commands, a restore and the node
+//! itself.
+//!
+//! The tests of a loss are slow, because a node waits 15 s for the missing part of the stored log before it reports the
+//! loss.
 
 use std::fs;
 use std::path::PathBuf;
@@ -28,8 +30,8 @@ const OLD_ID: u128 = CHAPTER as u128 * CHAPTER_ROWS + 100;
 /// The store's address, followed by the flag for the keys.
 const STORE: &str = "@store --keys file:key";
 
-/// Returns a stopped node whose oldest eight chapters are only in the store, which also has a later
-/// snapshot. `begin` may write the first rows.
+/// Returns a stopped node whose oldest eight chapters are only in the store. The store also has a later snapshot.
+/// `begin` may write the first rows.
 fn with_evicted_history(begin: impl FnOnce(&Cluster)) -> Cluster {
     let flags = format!("{EVICTING} --cold {STORE}");
     let mut cluster = Cluster::of(1).with_http().flags(&flags).formatted();
@@ -61,9 +63,10 @@ fn with_evicted_history(begin: impl FnOnce(&Cluster)) -> Cluster {
     cluster
 }
 
-/// Deletes a chapter from the store. The disk may have it again, because a node that is killed before it
-/// has recorded an eviction fetches the files back. It would then upload the chapter, so that copy is
-/// deleted too.
+/// Deletes a chapter from the store, and from the node's disk.
+///
+/// The disk may have the chapter again, because a node that is killed before it has recorded an eviction fetches the
+/// files back. The node would then upload that copy.
 fn lose_chapter(cluster: &Cluster, chapter: u64) {
     let object = name::history_block(0, chapter, 0, 0);
     fs::remove_file(cluster.path("store").join(object)).expect("it was stored");
@@ -93,7 +96,7 @@ fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store(
         let object = |number| name::history_block(0, number, 0, 0);
         matches!(number, Some(Ok(number)) if cluster.path("store").join(object(number)).exists())
     };
-    // All of them are damaged, so that the node cannot fall back to an older snapshot.
+    // Damage every local chapter that the store has too, so that the node cannot fall back to an older snapshot.
     let mut chapters = archive_files(&cluster.folder_of(0), "chapter-");
     chapters.retain(is_stored);
     for chapter in &chapters {

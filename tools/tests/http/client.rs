@@ -32,7 +32,7 @@ impl Http {
 }
 
 impl<S: Read + Write> Http<S> {
-    /// Sends a request. `line` is the method and the path, and each of the `headers` ends its line.
+    /// Sends a request. `line` is the method and the path, and each header in `headers` must include its line break.
     pub(crate) fn send(&mut self, line: &str, headers: &str, body: &str) -> io::Result<()> {
         let unless = |name: &str, value: String| match headers.contains(name) {
             true => String::new(),
@@ -110,7 +110,7 @@ impl<S: Read + Write> Http<S> {
     }
 }
 
-/// Returns one string of each object in a list.
+/// Returns the string member `name` of each object in a list.
 #[track_caller]
 pub(crate) fn column(list: &Value, name: &str) -> Vec<String> {
     let text = |row: &Value| row[name].as_str().expect(name).to_owned();

@@ -115,7 +115,7 @@ fn a_transaction_whose_later_leg_has_outlived_its_first_is_not_called_refused() 
     let legs = [leg("bank", "shop", "1"), leg("bank-yen", "shop-yen", "2")];
     let (_original, mut http) = books();
     let id = book(&mut http, "@halved", &legs)["legs"][1]["id"].take();
-    // The second cluster stands for a restore that has kept only the second leg.
+    // The second cluster simulates a restore that has kept only the second leg.
     let (_restored, mut http) = books();
     let survivor = json!({ "id": id, "debit_account_id": "@bank-yen", "credit_account_id": "@shop-yen", "amount": 2, "ledger": 2, "code": 1 });
     assert_eq!(http.pay(&[survivor]), ["created"]);
@@ -357,7 +357,8 @@ fn the_key_of_an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
 #[test]
 fn no_log_has_an_attachment_in_clear() {
     let texts = ["Erika Mustermann", "Erika Musterfrau"];
-    // One group creates an account in a session's request, and two do so in a transaction.
+    // With one group, the account is created by an ordinary request. With two, it is created in a cross-group
+    // transaction.
     for groups in [1, 2] {
         let flags = "--cold @store --cold-compression none --cold-every 50ms";
         let plan = Cluster::of(1).groups(groups).flags(flags);

@@ -102,7 +102,7 @@ fn an_id_is_paid_in_a_second_ledger_only_while_an_operator_exempts_numeric_ids()
         ("--all", "all", refused),
     ] {
         assert_eq!(setting(flags), shown);
-        // The node's client follows the setting when it next confirms its session.
+        // The node's client picks up the new setting when it next confirms its session.
         until(flags, || second_status() == status);
     }
 }

@@ -1,4 +1,5 @@
-//! Tests that the key of an erased attachment leaves the nodes and the store, and that other attachments stay.
+//! Tests that the encryption key of an erased attachment is removed from the nodes and the store, and that other
+//! attachments stay.
 
 use std::fs;
 
@@ -17,7 +18,7 @@ const EAGER: &str =
     "--cold-compression none --cold-every 50ms --cold-chores-every 200ms --cold-grace 2s";
 const ARCHIVING: &str = "--log-archive-max 1GiB --cold-compression none";
 
-/// Creates the account 1 with a description, and returns its key. Then creates the account 2 with another.
+/// Creates the accounts 1 and 2, each with a description, and returns the key that encrypts the first description.
 fn describe_accounts(cluster: &Cluster) -> [[u8; 16]; 1] {
     cluster.remote().await_health();
     let create = |id: u32, text: &str| {
@@ -51,14 +52,14 @@ fn erase(cluster: &Cluster) {
 fn the_key_of_an_erased_attachment_leaves_the_store() {
     let mut cluster = Cluster::of(1).with_http().started();
     let key = describe_accounts(&cluster);
-    // The store comes later, so that its first snapshot has the key too.
+    // The store is added only now, so that the first snapshot in the store has the key too.
     cluster.kill(0);
     cluster.start(0, &format!("--cold @store {EAGER}"));
     let has_key = |folder: &str| has_bytes(&cluster.path("store").join(folder), &key);
     cluster.remote().await_health();
     let mut id = 2;
     until("the log and a snapshot have the key", || {
-        // Only a group that changes stores a snapshot.
+        // A group uploads a snapshot only if it changes, so keep writing.
         id += 1;
         (cluster.remote()).text(&format!("account create {id} --ledger 1"));
         cluster.path("store/v2/moments").exists() && has_key("v1") && has_key("v2")
@@ -226,7 +227,7 @@ fn the_key_leaves_the_log_and_a_full_archive_while_the_store_is_away() {
     });
     server.answers(|_| None);
     cluster.remote().await_health();
-    // An upload that began before the erasure stores the key, and the backup's redaction removes it.
+    // An upload that began before the erasure may store the key. The backup then redacts that object.
     until("no version has the key", || {
         let bucket = server.bucket();
         let is_redacted = (bucket.keys().iter()).any(|name| name.contains("/redactions/"));

@@ -16,13 +16,14 @@ fn reserve(http: &mut Http, name: &str, amount: u64) {
     assert_eq!(http.pay(&[hold]), ["created"]);
 }
 
-/// Sends one of the `changes` or `captures` of the hold `@card`, and returns the reply, which may be an error.
+/// Sends a request to `changes` or `captures` of the hold `@card`, and returns the reply, which may be an error.
 fn send(http: &mut Http, kind: &str, body: &Value) -> Value {
     let line = format!("POST /v1/holds/@card/{kind}");
     http.request(&line, JSON, &body.to_string()).1
 }
 
-/// Replaces the names in a command's arguments by their ids, because the shell takes a word such as `@card` for a store.
+/// Replaces the names in a command's arguments by their ids, because the test's `Shell` would expand a word such as
+/// `@card` to the address of a store.
 pub(super) fn with_ids(line: &str) -> String {
     let part = |part: &str| match part.strip_prefix('@') {
         Some(name) => engine::id_of_name(name).to_string(),

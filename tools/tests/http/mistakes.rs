@@ -1,4 +1,4 @@
-//! Tests that a mistaken key, unit or ledger gets an answer that is true, and harms nobody else.
+//! Tests that a request with a wrong key, unit or ledger gets a truthful answer, and harms no other client.
 
 use engine::{LedgerClient, LedgerDefinition};
 use ledger::status::PutStatus;
@@ -114,7 +114,8 @@ fn only_the_own_group_of_a_ledger_corrects_its_currency() {
     };
     define(3, "Dollar", "UDS");
     define(3, "Dollar", "USD");
-    // Group 0 has none of the accounts of ledger 1, so it cannot tell that this correction was never made.
+    // Send a change of ledger 1's currency straight to group 0. That group has none of the ledger's accounts, so it
+    // cannot tell that the ledger's own group never accepted the change.
     let client = LedgerClient::new(cluster.layout()).expect("a client");
     let mut events = ledger::pieces::Events::default();
     let dollar = LedgerDefinition::new(1, "Euro", "USD", 2).expect("it is valid");

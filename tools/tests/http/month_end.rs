@@ -10,7 +10,7 @@ use super::details::{books, deposit};
 use super::statements::all_lines;
 use super::{flagged, transfer};
 
-/// Returns a trial balance's line as a balance.
+/// Returns the signed balance in a line of a trial balance.
 fn balance_in(line: &Value) -> i128 {
     let number = |name: &str| {
         line[name]
@@ -94,7 +94,7 @@ fn a_trial_balance_by_value_date_agrees_with_the_statements() {
         let path = format!("/v1/ledgers/3/trial-balance?by_value_date=true&timestamp={end}");
         let credits: i128 = expected.values().filter(|one| **one > 0).sum();
         assert_eq!(http.get(&path)["credit"], credits.to_string());
-        // A backdated payment between two pages belongs to none of them.
+        // A backdated payment that is booked between the reads of two pages must appear in neither page.
         let mut pay = |http: &mut Http| {
             next += 1;
             let mut event = transfer(next, 1, 7, 1, 3);

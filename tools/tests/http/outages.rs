@@ -52,8 +52,7 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
     until("the port is closed", || TcpStream::connect(api).is_err());
     finish(&mut slow, late_body);
     let (status, headers, _) = slow.receive_whole().expect("an answer");
-    // If the machine stalls for five seconds, the stopping node gives up this write too, with
-    // status 504.
+    // If the machine stalls for five seconds, the stopping node abandons this write too, with status 504.
     assert!([200, 504].contains(&status) && headers["connection"] == "close");
     let (status, problem) = waiting.receive().expect("an answer");
     assert!(

@@ -1,4 +1,4 @@
-//! Tests reversals in parts, the list of transactions, and what a refused one keeps.
+//! Tests partial reversals, the list of transactions, and the data that is kept for a refused transaction.
 
 use serde_json::{Value, json};
 

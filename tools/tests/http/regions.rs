@@ -1,4 +1,4 @@
-//! Tests the HTTP API of regions: its answers are true, and a request that waits holds up no other.
+//! Tests the HTTP API of regions: its answers are truthful, and a waiting request does not block other requests.
 
 use bench::testbed::{MapEntry, Regions, map_text};
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
         flagged(transfer(10, 2, 1, 100, 1), "linked"),
         transfer(11, 3, 4, 60, 2)
     ]));
-    // This event is invalid, and gets no answer once the open payment holds its id.
+    // This event is invalid, so it is normally refused at once. Once the open payment holds its id, it has to wait.
     let probe = json!([transfer(10, 2, 2, 1, 1)]).to_string();
     until("the payment is open", || {
         http.request("POST /v1/transfers?timeout_ms=1000", JSON, &probe)
@@ -227,7 +227,7 @@ fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
             json!([repeated, transfer(100 * round + 2, 5, 6, 1, 10)]),
         ]
     }));
-    // They arrive one after the other, so that each could take a session of its own.
+    // The requests arrive one after the other, so that each could occupy a session of its own.
     std::thread::scope(|scope| {
         for events in &requests {
             scope.spawn(|| assert!(waits(events)));
@@ -331,7 +331,7 @@ fn a_restored_region_does_not_refuse_a_transaction_that_another_region_has_booke
     assert_eq!(pay(&de, booked).1["status"], "booked");
     until("the payee has the money", || credited(&us) == "5");
 
-    // The successor has lost the payer's accounts too, so it cannot book the first leg.
+    // The restored cluster has lost the payer's accounts too, so it cannot book the first leg.
     de.kill(0);
     us.kill(0);
     de.target.cluster = 50;

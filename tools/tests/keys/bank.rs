@@ -43,7 +43,8 @@ pub(super) struct RunningNode(Option<Process>, PathBuf);
 impl Drop for RunningNode {
     fn drop(&mut self) {
         drop(self.0.take());
-        // A killed process's io_uring outlives it briefly, and keeps its writes and the lock.
+        // A killed process's io_uring outlives the process briefly. Until it ends, its writes stay in flight and the
+        // lock stays held.
         let _ = File::open(&self.1).and_then(|lock| lock.lock().and_then(|()| lock.unlock()));
     }
 }
@@ -74,8 +75,8 @@ pub(super) fn shows(text: &str, key: &[u8]) -> bool {
 /// Creates `count` transfers whose ids follow `after`.
 pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
     let mut transfers = large_transfers(after + 1, count);
-    // Only every second transfer gets `CANARY`. If all had it, packing could split it into shared
-    // bytes, and a search would miss it.
+    // Only every second transfer gets `CANARY`. If all transfers had it, the log's compact encoding could split the
+    // value up, and a search would miss it.
     transfers
         .iter_mut()
         .step_by(2)
@@ -170,7 +171,7 @@ impl Bank {
         output_text
     }
 
-    /// Starts the node so that it soon has files of all kinds.
+    /// Starts the node with settings that soon make it write files of all kinds.
     pub(super) fn start(&self, keys: Option<&str>) -> RunningNode {
         self.start_with(
             keys,

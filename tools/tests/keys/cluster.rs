@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::processes::{count_found, create_accounts, outcome, try_status, until};
 use crate::shell::trouble;
 
-/// Waits as the manual does between two restarts.
+/// Waits until the cluster is replicated, as the manual tells operators to do between two restarts.
 fn await_replication(cluster: &Cluster) {
     let mut waiting = cluster.remote().spawn("status --until replicated");
     until("the cluster is replicated", || {
@@ -97,7 +97,7 @@ fn the_store_is_encrypted_only_once_all_nodes_have_keys() {
     assert_eq!(leaks(&shell.base), [""; 0]);
 }
 
-/// Returns a stopped cluster whose store `old` has a backup in clear.
+/// Returns a stopped cluster whose store `old` has an unencrypted backup.
 fn with_clear_backup() -> Cluster {
     let mut cluster = Cluster::of(1).formatted();
     let shell = cluster.local();

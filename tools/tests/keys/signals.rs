@@ -24,11 +24,11 @@ use crate::processes::{CHAPTER_ROWS, MINIATURE, until};
 type Handler = extern "C" fn(c_int, *mut siginfo_t, *mut c_void);
 
 const IS_CHILD: &str = "QUORATE_SIGNAL_TEST";
-/// The exit code of a child whose own handler has got the last signal.
+/// The exit code of a child whose own signal handler received the last signal.
 const HANDLED: i32 = 42;
 
 static CALLS: AtomicUsize = AtomicUsize::new(0);
-/// The handler that the host program found when it installed its own.
+/// The previous SIGBUS handler, which the host program replaced when it installed its own.
 static FOUND: AtomicUsize = AtomicUsize::new(0);
 
 /// Runs the calling test again in a child, where `host` is called, and returns how the child ended.

@@ -8,8 +8,8 @@ use bench::testbed::{MapEntry, map_text};
 use super::*;
 use crate::processes::outcome;
 
-/// Each setting with a valid value, and with a second one for a reload. An empty value means the
-/// default, and `@` a free address. Paths are relative to the folder of the settings file.
+/// Each setting with a valid value, and with a second value for a reload. An empty value means the default, and `@`
+/// means a free address. Paths are relative to the folder of the settings file.
 const VALUES: &str = "\
 data_dir node-1 ./node-1
 io threads
@@ -384,7 +384,7 @@ fn a_check_refuses_what_a_start_refuses_and_a_file_without_settings() {
             refusal(&["start"]),
             "{wrong}"
         );
-        // The peering port opens after the cores have run, so the node then remembers its map.
+        // A start that fails at the peering port has already recorded its map of regions, so remove that record.
         let _ = fs::remove_file(etc.join("node-1/map-used"));
     }
     // These cases run only `config check`, because `start` would wait five seconds for a port that is

@@ -241,7 +241,7 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
         (&9_949.into(), &9_950.into())
     );
 
-    // If the third node starts late, the others lead all groups at first, and its loss would cause no
+    // If the third node starts late, the other nodes lead all groups at first, and the third node's loss would cause no
     // elections.
     eventually(|| match third.metric(r#"quorate_groups{state="leader"}"#) {
         led if led >= 100.0 => Ok(()),
@@ -258,7 +258,7 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
             .collect::<Vec<_>>()
             .join("\n")
     });
-    // Only lines about the lost peer count, because a busy machine also logs about its disk and the
+    // Count only the lines about the lost peer, because on a busy machine the node also logs about its disk and the
     // other peer.
     let is_about_it = |line: &&str| {
         ["\"group.", "lines.dropped", "\"peer\":3"]

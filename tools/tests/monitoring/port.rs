@@ -101,7 +101,7 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
     rustix::pipe::fcntl_setpipe_size(&writer, 4096).expect("a page");
     let node = Node::start_as(quorate(&[]), &cluster, 1, "#more", Some(writer.into()));
     node.shows("/ready", &["200 OK"]);
-    // Each reload writes two log lines, and a busy machine needs minutes for enough reloads.
+    // Reload until the node drops log lines. Each reload writes only two lines, so a busy machine needs minutes.
     node.reload("#more", "connections_max = 9");
     eventually_within(Duration::from_secs(600), || {
         for _ in 0..100 {

@@ -1,4 +1,4 @@
-//! What a cluster must answer if it runs a fixture, or was restored from its backup.
+//! The answers that a cluster must give if it runs on a fixture's data, or was restored from the fixture's backup.
 
 use engine::{Client, GroupId};
 use ledger::account::Account;
@@ -16,7 +16,7 @@ const AMOUNT: u128 = 10;
 /// The lowest id that no fixture uses.
 const FIRST_FREE_ID: u128 = 1 << 32;
 
-/// Transfers between two accounts that nothing else uses.
+/// A series of transfers between two accounts that nothing else uses.
 #[derive(Deserialize)]
 struct Payment {
     group: u64,
@@ -38,11 +38,11 @@ struct Answer {
 pub(super) struct Expected {
     /// Open pending transfers.
     pending: Vec<Payment>,
-    /// Requests that had no reply at the kill. Each is booked completely or not at all.
+    /// Requests that had no reply when the release's nodes were killed. Each is booked completely or not at all.
     in_flight: Vec<Payment>,
-    /// Parts of open chains that their deciding group had posted.
+    /// Parts of open cross-group chains that the deciding group had already committed.
     posted: Vec<Payment>,
-    /// Parts of open chains that were not decided.
+    /// Parts of open cross-group chains that were not decided, and so must be voided.
     voided: Vec<Payment>,
     #[serde(skip)]
     answers: Vec<Answer>,
@@ -93,8 +93,8 @@ impl Expected {
         }
     }
 
-    /// Books `count` transfers between new accounts of a group, and expects them from then on.
-    /// Returns the last timestamp.
+    /// Books `count` transfers between new accounts of a group, and adds them to the expected answers. Returns the last
+    /// timestamp.
     pub(super) fn write_on(&mut self, client: &mut Client, group: GroupId, count: u128) -> u64 {
         let old = self.pending.iter().find(|one| one.group == group.0);
         let ledger = old.expect("each group has one").ledger;
@@ -149,7 +149,7 @@ impl Answer {
         assert_eq!(reply.len(), self.reply.len(), "{}", what());
     }
 
-    /// Compares the changes apart from placeholders, which the release of level 5 leaves out.
+    /// Compares the changes, except for placeholder changes, which the release of format level 5 omits.
     fn check_changes(&self, client: &mut Client) {
         let mut filter = ChangesFilter::read_from_bytes(&self.body).expect("a filter");
         let mut old = <[Change]>::ref_from_bytes(&self.reply)

@@ -14,7 +14,7 @@ use super::expected::Expected;
 use crate::cluster::Cluster;
 use crate::processes::{CLUSTER, eventually, files_below, until};
 
-/// The level from which a cluster with a store keeps a backup.
+/// The lowest format level at which a cluster with a store keeps a backup.
 const BACKUP_LEVEL: u8 = 5;
 /// The transfers that a test adds to each group. With 16 rows in a chapter, they move older rows into old history.
 const NEW_TRANSFERS: u128 = 400;
@@ -25,7 +25,7 @@ struct Facts {
     level: u8,
     groups: u32,
     chapter_rows: usize,
-    /// The state that the release reached on each node and in each group, without the node's peers.
+    /// For each node and group, the state that the release reached when the node ran without its peers.
     replicas: Vec<Vec<Replica>>,
 }
 
@@ -74,10 +74,11 @@ impl Fixture {
         }
     }
 
-    /// Starts the cluster with its store, checks it, writes on, restarts it and restores it. `keys` is
-    /// the flag for the key file, or empty.
+    /// Starts the cluster with its store, checks it, writes more transfers, restarts it and restores it. `keys` is the
+    /// flag for the key file, or empty.
     pub(super) fn use_further(&mut self, keys: &str) {
-        // The unpacked folders are copies, and still count as such after a kill in their first second.
+        // The unpacked folders count as copies, and still do if a node is killed in its first second. So every start
+        // needs `--take-over`.
         let flags = format!("--cold @store --take-over {keys}");
         self.start_all(&flags);
         self.check();
@@ -108,7 +109,8 @@ impl Fixture {
         (0..self.cluster.count()).for_each(|node| self.start(node, flags));
     }
 
-    /// Waits until the cluster has raised its level and ended its chains, and then checks all its answers.
+    /// Waits until the cluster has raised its format level and resolved its open chains, and then checks all its
+    /// answers.
     pub(super) fn check(&mut self) {
         check(&self.cluster, LEVEL_MIN, &mut self.expected);
     }
@@ -120,8 +122,8 @@ impl Fixture {
         groups.into_iter().map(write).max().expect("a group")
     }
 
-    /// Restores the store's backup into a new cluster, and checks that. With a `time`, it first waits
-    /// until the backup covers that time.
+    /// Restores the store's backup into a new cluster, and checks that cluster. With a `time`, it first waits until the
+    /// backup covers that time.
     pub(super) fn check_restore(&mut self, time: Option<u64>, keys: &str) {
         let plan = Cluster::of(1).id(CLUSTER + 1).groups(self.facts.groups);
         let mut restored = plan.chapter_rows(self.facts.chapter_rows).unformatted();

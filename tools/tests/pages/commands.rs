@@ -19,7 +19,7 @@ use std::process::{Command, Output, Stdio};
 
 use super::{Page, check, pages, quorate, root};
 
-/// The commands that CI scripts run in place of this test: the start of each command, and its
+/// The commands that this test skips because a CI script runs them. Each entry has the start of the command, and the
 /// script.
 const ELSEWHERE: &[(&str, &str)] = &[
     (".ci/test", ".ci/run"),
@@ -34,8 +34,8 @@ const MEASUREMENTS: [&str; 2] = ["docs/reference/loads.md", "docs/reference/perf
 const DISASTERS: &str = "docs/reference/disasters.md";
 const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];
 
-/// The start of every script. Its trap repeats the signal, because a job that has only just been
-/// forked still has the shell's handler, and can lose the first one.
+/// The start of every script. Its trap sends the signal repeatedly, because a job that has only just been forked still
+/// has the shell's handler, and can miss the first signal.
 const PRELUDE: &str = "set -e
 ip link set lo up 2>/dev/null || true
 trap 'while kill $(jobs -pr) 2>/dev/null; do sleep 1; done; wait' EXIT";

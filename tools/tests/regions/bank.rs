@@ -46,7 +46,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// No payment of this plan expires, however busy the machine is.
+    /// A plan whose timeout is so long that no payment expires, however busy the machine is.
     pub(crate) const SMALL: Self = Self {
         nodes: 1,
         groups: 1,
@@ -180,7 +180,7 @@ impl Bank {
         self.files.write_map(file, map).expect("it is writable");
     }
 
-    /// Starts a region with the map of this file name, or kills it and starts it again.
+    /// Starts a region with the map file of this name. If the region is running, it is killed first.
     pub(crate) fn start(&mut self, at: usize, map: &str) {
         (0..self[at].count()).for_each(|node| self.start_node(at, node, map));
     }
@@ -222,9 +222,10 @@ impl Bank {
         assert_eq!(created, vec![CREATED; ids.len()]);
     }
 
-    /// Builds the chain of a payment from one region to others. For each receiving region, one
-    /// transfer moves the amount from the payer to the debt to that region, and a second transfer
-    /// there pays it to the payee.
+    /// Builds the chain of a payment from one region to others.
+    ///
+    /// For each receiving region, one transfer moves the amount from the payer to the account of what is owed to that
+    /// region. A second transfer, in that region, pays the payee.
     pub(crate) fn payment(
         &self,
         id: u128,

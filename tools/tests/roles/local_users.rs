@@ -161,7 +161,7 @@ fn a_gateway_with_tls_serves_only_the_listed_users() {
         caller.envelope.cluster = CLUSTER.into();
         caller
     };
-    // More connections arrive at once than are allowed to wait for the check of their user.
+    // Open more connections at once than the queue of the user check can hold.
     let mut callers: Vec<Caller> = (1..=100).map(caller).collect();
     for caller in &mut callers {
         caller.ping();

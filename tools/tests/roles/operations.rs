@@ -38,8 +38,8 @@ const HOLDERS: [&str; 3] = ["client victim", "client other", "auditor a"];
 const VICTIM: u128 = 77;
 /// The latest valid timestamp.
 const FUTURE: u64 = i64::MAX as u64;
-/// The nanoseconds by which timestamps may be ahead of the clock, because each of the two groups may
-/// assign only every second nanosecond.
+/// The nanoseconds by which timestamps may be ahead of the clock. They can run ahead because each of the two groups may
+/// assign only every other nanosecond.
 const LEAD_NS: u64 = 1_000_000;
 
 /// A view of everything that other clients would notice.
@@ -280,7 +280,7 @@ fn floods_hurt_only_the_holder_that_sends_them() {
     let before = witness.look("nothing");
     let [mut auditor, mut other] =
         ["auditor-a", "client-other"].map(|it| bank.connect(&bank.tls(it)));
-    // Each request claims another client id and another client identity, and the highest session.
+    // Each request claims a different client id and client identity, and the highest session number.
     let claiming = |group, operation, body: Vec<u8>, has_origin: bool| {
         move |at: u32| {
             let head = RequestHead {

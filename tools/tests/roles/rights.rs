@@ -399,7 +399,8 @@ fn an_export_fails_once_its_client_may_read_earlier_transfers_that_it_lacks() {
     export("4, 9", "small", 0, "0 new transfers");
     export("2, 4", "small", 1, lack);
 
-    // The rights shrink and grow again, first without a gap and then with one.
+    // The rights shrink and grow again. The first time, the export misses no transfer meanwhile. The second time, it
+    // misses one.
     pay(100, 4);
     export("2, 4", "whole", 0, "4 new transfers");
     for ledgers in ["4", "2, 4"] {
@@ -530,8 +531,8 @@ fn closing_a_period_needs_the_right_to_mark_and_reopening_it_the_right_to_unmark
     );
 }
 
-/// Checks that a repeated request from a client without the right neither reveals whether its description matches,
-/// nor has an unknown outcome.
+/// Checks a request that a client repeats without having the right. The answer must not reveal whether the description
+/// matches the stored one, and must not report an unknown outcome.
 fn check_repetitions_without_the_right<S: Read + Write>(wide: &mut Http<S>, narrow: &mut Http<S>) {
     let transfer = json!({ "id": 95, "debit_account_id": 20, "credit_account_id": 21, "amount": 0, "ledger": 2, "code": 1 });
     let account = json!({ "id": 95, "ledger": 2, "code": 1 });

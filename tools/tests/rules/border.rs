@@ -1,5 +1,7 @@
-//! Reads every byte that leaves a region: on the wire, behind relays that end TLS with the regions' own
-//! certificates, and in the files and logs of the other regions and of the decision cluster.
+//! Inspects every byte that leaves a region.
+//!
+//! It reads the traffic through relays that end TLS with the regions' own certificates, and it reads the files and logs
+//! of the other regions and of the decision cluster.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
@@ -30,8 +32,10 @@ const RULES: &str = "\
 [[rule]]\nname = 'only a token leaves'\nwhen = { outgoing = true }\nempty = ['user_data_64']\n\
 [[rule]]\nname = 'sanctions'\nwhen = { codes = [66] }\nrefuse = true\nanswer = 'debit_account_already_closed'\n";
 
-/// Returns whether a file below a folder contains one of the values. A running node moves bytes from its log into new
-/// files, and from those into merged ones, so the search goes on until it has read every file that the folder has.
+/// Returns whether a file below a folder contains one of the values.
+///
+/// A running node moves bytes from its log into new files, and from those into merged files, so the search continues
+/// until the folder has no unread file.
 pub(crate) fn has_bytes(folder: &Path, values: &[[u8; 16]]) -> bool {
     let has = |bytes: Vec<u8>| {
         values
@@ -206,8 +210,7 @@ fn pay(bank: &mut Bank, at: usize) -> BTreeSet<u64> {
     permitted
 }
 
-/// Returns the planted values that a region has sent, and those of its values that the other clusters
-/// have stored.
+/// Returns the planted values that a region has sent, and the region's planted values that other clusters have stored.
 fn found(bank: &Bank, at: usize, received: &Received) -> [BTreeSet<u64>; 2] {
     let known = BTreeSet::from_iter(
         (0..=PAYMENTS).flat_map(|number| (0..8).map(move |field| value(at, number, field))),

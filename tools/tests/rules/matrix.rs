@@ -9,7 +9,7 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan};
 
-/// The ledgers of the region with the rules, which lie in two groups, and that of the other region.
+/// The two ledgers of the region that has the rules, which lie in different groups, and the ledger of the other region.
 const LOCAL: u32 = 1000;
 const OTHER_GROUP: u32 = 1001;
 const REMOTE: u32 = 2000;
@@ -269,8 +269,8 @@ fn every_demand_holds_on_every_way_before_and_after_a_restore() {
         last_id: 1_000_000,
     };
     payers.try_every_demand(&WAYS);
-    // One transfer is not reported: the pending one that accompanies a payment to another region, which
-    // is never posted.
+    // One transfer is not reported: the pending transfer that accompanies a payment to another region, because it is
+    // never posted.
     assert_eq!(reported(&office), WAYS.len() - 1);
 
     office.await_backup();

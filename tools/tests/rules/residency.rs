@@ -107,7 +107,7 @@ fn a_node_at_a_forbidden_site_gets_no_entry_however_it_came_there() {
     }
     assert!(office.shell.json("cluster members")["nodes"][3].is_null());
 
-    // The site of a node that is added before its start cannot be checked in advance.
+    // If a node is added before it starts, its site cannot be checked in advance.
     cluster.kill(3);
     office
         .shell
@@ -193,7 +193,7 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
     create_transfers(&mut payer, &transfers(12, 1));
     office.await_trouble("demands copies at 3 sites and 2 are alive");
 
-    // More large payments wait than a ledger client has sessions.
+    // The number of waiting large payments exceeds the number of a ledger client's sessions.
     let client = engine::LedgerClient::connect(CLUSTER, &[cluster.address(0)]).expect("it is up");
     let durable = client.with_durability(engine::Durability::Copies(2));
     let clients = [client, durable.expect("the cluster has three nodes")];

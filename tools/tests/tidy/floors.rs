@@ -1,5 +1,6 @@
-//! Checks the layering of crates: a crate may import only lower crates, and only those that `PLAN`
-//! allows. The engine up to the typed interface for applications does not reach the built-in ledger.
+//! Checks the layering of crates: a crate may import only lower crates, and only those that `PLAN` allows.
+//!
+//! The engine's crates, up to the typed interface for applications, must not depend on the built-in ledger.
 //!
 //! The `members` of the root `Cargo.toml` define the order, starting with the lowest crate.
 
@@ -12,11 +13,12 @@ use super::tree::{Finding, Tree};
 /// The crate that every other crate may import.
 const FOUNDATION: &str = "wal/foundation";
 
-/// The crates of the built-in ledger, and the last crate that must be built and tested without them.
+/// The crates of the built-in ledger. The next constant is the highest crate that must build and pass its tests without
+/// them.
 const LEDGER: [&str; 3] = ["engine/rules", "engine/ledger", "engine/transaction"];
 const LAST_WITHOUT_LEDGER: &str = "engine/app";
 
-/// Each member of the workspace, with the crates that it may import and spaces between them
+/// Each member of the workspace, with a space-separated list of the crates that it may import
 /// (docs/internals/architecture.md, "Crates").
 #[rustfmt::skip]
 const PLAN: &[(&str, &str)] = &[
@@ -62,8 +64,10 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// Checks that the members up to `last` are none of the crates `apart`, and that their tests import no later member.
-/// Other imports only go downward, so none of those members can reach the crates `apart`.
+/// Checks that the workspace members up to `last` do not depend on the crates in `apart`.
+///
+/// Ordinary imports only go downward. So it suffices that those crates come after `last`, and that no test of a member
+/// up to `last` imports a later member.
 fn check_border(workspace: &Workspace, last: &str, apart: &[&str]) -> Vec<Finding> {
     let Some(border) = workspace.members.iter().position(|one| one.path == last) else {
         return vec![Finding::new(

@@ -30,7 +30,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
             }
         }
     }
-    // Parsing is slow, and only a module that has no file of its own needs it.
+    // Parsing is slow, so parse a file only if it may declare an inline module.
     let opens_module =
         |line: &str| line.contains("mod ") && line.contains('{') && line != "mod tests {";
     for source in tree

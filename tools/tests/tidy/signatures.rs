@@ -7,7 +7,7 @@ use syn::visit::Visit;
 use super::sizes::type_name;
 use super::tree::{Finding, Tree};
 
-/// The folder, the name and the most methods of each type that tends to collect every new feature.
+/// The types that tend to collect every new feature, each with its folder, its name and its maximum number of methods.
 const METHODS_MAX: [(&str, &str, usize); 2] = [
     ("engine/shard/src/", "Shard", 79),
     ("engine/src/service/", "Coordinator", 49),
@@ -16,7 +16,7 @@ const METHODS_MAX: [(&str, &str, usize); 2] = [
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     let (mut findings, mut methods) = (Vec::new(), [0; METHODS_MAX.len()]);
     for source in tree.rust() {
-        // The rule for sizes reports files that cannot be parsed.
+        // Skip a file that cannot be parsed. The check of function sizes reports it.
         let Ok(file) = syn::parse_file(&source.text) else {
             continue;
         };

@@ -132,7 +132,7 @@ fn a_new_certificate_has_the_extensions_that_spiffe_requires() {
     let path = base.path().join("tls/client-payments/cert.pem");
     let der = rustls::pki_types::CertificateDer::from_pem_file(path).expect("a certificate");
     let has = |part: &[u8]| der.windows(part.len()).any(|window| window == part);
-    // Each is the DER encoding of an object identifier, and of what follows it.
+    // Each pattern is the DER encoding of an object identifier, and of the bytes that follow it.
     let only_digital_signature = [0x55, 0x1d, 0x0f, 1, 1, 0xff, 4, 4, 3, 2, 7, 0x80];
     let basic_constraints = [0x55, 0x1d, 0x13, 1, 1, 0xff];
     let purpose = |last: u8| [0x2b, 6, 1, 5, 5, 7, 3, last];

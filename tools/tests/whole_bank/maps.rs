@@ -131,7 +131,7 @@ fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differ
     bank.write("de.toml", &map);
     bank.start(DE, "de.toml");
     until_healthy(&bank);
-    // This part of a payment waits for the decision cluster, which the map must therefore keep.
+    // This part of a payment is waiting for the decision cluster, so a new map must not remove that cluster.
     let event = Transfer::new(5, bank.regions[DE].ledger(), 1).between(PAYER, PAYER + 1);
     abandon(
         &mut bank[DE].client(1),

@@ -61,8 +61,8 @@ fn a_plan_is_run_by_the_benchmark() {
     let (code, plan) =
         plan_of(&[&[&world, "--regions=ea,we", "--deciders=2"], &sizes[..]].concat());
     assert_eq!(code, Some(0), "{plan}");
-    // Each region's decision cluster is at the region's own site. The prediction adds up three local
-    // commits, one at the payee and one at the decision cluster.
+    // Each region's decision cluster is at the region's own site. The prediction includes five commits: three in the
+    // payer's region, one in the payee's region and one in the decision cluster.
     assert_eq!(
         plan["pairs"][1],
         json!({ "from": "ea", "to": "we", "predicted_ms": 30.0 })
@@ -116,7 +116,7 @@ fn a_running_bank_is_planned_within_its_map() {
     }
     bank.regions[US].more_flags[0] = "--location=Dallas".into();
     [DE, US].into_iter().for_each(|at| bank.start(at, MAP));
-    // A region is shown at its first site until a report of its node names another.
+    // A region is shown at its first site until its node reports a different site.
     until("the region is shown at Dallas", || {
         until_healthy(&bank)["regions"][US]["coordinates"] == json!([32.8, -96.8])
     });

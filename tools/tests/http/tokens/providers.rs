@@ -144,7 +144,7 @@ fn a_subject_can_be_refused_and_an_empty_file_of_keys_is_reported() {
     assert_eq!(ask(&cluster, 1, &usual()).0, 401);
 }
 
-/// What a mock provider answers, and how often it was asked for that.
+/// The answer of a mock provider, and how often it was requested.
 struct Answer {
     /// The status and further headers.
     head: &'static str,
