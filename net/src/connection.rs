@@ -79,7 +79,7 @@ pub(crate) struct Connection {
     /// The rights that the other side's certificate grants. Without TLS this is `None`, and
     /// everything is allowed.
     pass: Option<Pass>,
-    /// The highest format level that both sides support.
+    /// The highest format level that both sides support. The level determines which formats a cluster may use.
     pub(crate) level: u16,
     /// The number of the core that was dialled, if the connection is outgoing.
     pub(crate) dialled_core: u16,

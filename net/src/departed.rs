@@ -1,9 +1,9 @@
 //! Remembers the identity at the other end of each removed connection, until the connection's last
 //! frames have been handled.
 //!
-//! A connection may end before the shard sees its last requests. Those requests must still be attributed to the holder
-//! of the certificate. Otherwise they would look like requests without TLS, which may do everything. Likewise, a peer's
-//! last frames must be attributed to the right core.
+//! A connection may end before the core's request handler sees its last requests. Those requests must still be
+//! attributed to the holder of the certificate. Otherwise they would look like requests without TLS, which may do
+//! everything. Likewise, a peer's last frames must be attributed to the right core.
 
 use std::collections::BTreeMap;
 

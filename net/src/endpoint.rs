@@ -50,7 +50,7 @@ const TICK_NS: u64 = 250_000_000;
 const DISCARD_BYTES: usize = 4 * KIB;
 /// The maximum number of ended connections that wait to be logged. Beyond that, ended connections are only counted.
 const ENDED_MAX: usize = 64;
-/// The maximum number of emptied frames that are kept, so that the shard can reuse their memory.
+/// The maximum number of emptied frames that are kept, so that senders can reuse their memory.
 const SPARES_MAX: usize = 64;
 
 /// A socket operation that the endpoint requires the transport to perform.

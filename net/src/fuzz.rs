@@ -28,7 +28,8 @@ use crate::transport::Frame;
 /// The size in bytes of the receive buffer pool that `check_stream` uses.
 const POOL_BYTES: usize = 64 << 20;
 
-/// Decodes the bytes as every kind of head, and returns how many decoders accepted them.
+/// Decodes the bytes as the head (the message fields) of every kind of frame, and returns how many decoders accepted
+/// them.
 ///
 /// # Panics
 /// Panics if an accepted head encodes to different bytes.
@@ -96,7 +97,7 @@ pub fn check_certificate(bytes: &[u8]) -> bool {
     }
 }
 
-/// Parses a head and a bulk as an envelope, and returns whether they are valid.
+/// Parses a frame's head and bulk (its payload) as an ENVELOPE frame, and returns whether they are valid.
 ///
 /// # Panics
 /// Panics if an accepted envelope encodes to different bytes.

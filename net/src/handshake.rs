@@ -27,7 +27,9 @@ use crate::placement::NodeCore;
 use crate::refusal::Refusal;
 use crate::transport::{Outgoing, Remote};
 
-/// The highest format level that this version supports. In a handshake between nodes, the version
+/// The highest format level that this version supports.
+///
+/// A cluster's level determines which formats and operations it may use. In a handshake between nodes, the version
 /// fields carry levels. The frame format is the same at all levels.
 pub const LEVEL_MAX: u8 = 7;
 
@@ -230,7 +232,7 @@ impl Hello {
         NodeCore { core, cores }
     }
 
-    /// Returns the description of the dialer that the accepting core passes to its shard.
+    /// Returns the description of the dialer that the accepting core reports in its `Opened` event.
     pub(crate) const fn remote(&self) -> Remote {
         let (node, incarnation) = (self.node, self.incarnation);
         match self.role {

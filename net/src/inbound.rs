@@ -6,7 +6,7 @@
 //!   to their final location.
 //! - An idle connection holds no buffer, so ten thousand idle connections need no receive memory.
 //! - An error is permanent: every later call returns the same error.
-//! - The head and the bulk of every frame begin at an address divisible by 16.
+//! - The head (the message fields) and the bulk (the payload) of every frame begin at an address divisible by 16.
 //!
 //! This code is on the hot path. Call `next_frame` until it returns `None`, then read into `space`
 //! and call `filled`.

@@ -1,8 +1,8 @@
 //! Distinguishes a restarted peer from a second process with the same node id.
 //!
-//! Both connect with a new incarnation while the old connection, the incumbent, is still open.
-//! After a restart the old connection stays silent, whereas a process that still runs keeps sending
-//! heartbeats.
+//! Both connect with a new incarnation (a random number that identifies the process) while the old connection, the
+//! incumbent, is still open. After a restart the old connection stays silent, whereas a process that still runs keeps
+//! sending heartbeats.
 
 /// An attempt to replace a connection counts as a first attempt if the previous one was this many nanoseconds ago or
 /// more. The value exceeds the longest pause between two dials.

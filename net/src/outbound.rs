@@ -2,8 +2,8 @@
 //! write.
 //!
 //! - A frame is queued completely or not at all. Beyond the limits, the result is `Busy`.
-//! - Headers, heads and short pieces of bulk are copied into one gather buffer. Long pieces are
-//!   shared, never copied.
+//! - Frame headers, heads (the message fields) and short pieces of bulk (the payload) are copied into one gather
+//!   buffer. Long pieces are shared, never copied.
 //! - An empty queue accepts any frame within the frame limits, so every valid frame can be sent
 //!   eventually.
 //! - A frame's token is returned once its last byte was written, in the order of queueing.

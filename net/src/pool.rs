@@ -29,8 +29,8 @@ use thiserror::Error;
 use crate::limits::{FrameLimits, KIB, READ_BYTES};
 
 const ADDRESS_ALIGNMENT: usize = 64;
-/// The extra bytes in the larger size classes, so that a frame whose bulk is a power of two fits
-/// with its header and head.
+/// The extra bytes in the larger size classes, so that a payload whose size is a power of two fits together with the
+/// rest of its frame.
 const SLACK_BYTES: usize = 16 * KIB;
 /// The number of size classes: seven that double from 64 KiB to 4 MiB, and one for the longest
 /// frame.

@@ -87,7 +87,7 @@ pub enum Refusal {
     /// (16) The refusing side accepts only TLS connections.
     #[error("the node requires TLS; give the certificate with --tls DIR")]
     TlsNeeded,
-    /// (17) The two sides know different founding ids.
+    /// (17) The two sides have different founding ids, so they belong to different clusters that have the same number.
     #[error(
         "the other end belongs to another cluster with the same number, which was founded separately"
     )]

@@ -1,4 +1,4 @@
-//! The client protocol: the heads of REQUEST and REPLY frames, which have 64 bytes each.
+//! The client protocol: the heads (the fixed fields) of REQUEST and REPLY frames, which have 64 bytes each.
 //!
 //! The records of a request and their results are the frame's bulk (its payload), which this crate
 //! passes on unchanged.

@@ -75,8 +75,8 @@ impl Session {
     /// longest replies.
     pub const POOL_BYTES: usize = 16 * MIB;
 
-    /// Creates a session with its HELLO already queued. It accepts any node of `cluster` that has the expected
-    /// founding id.
+    /// Creates a session with its HELLO already queued. It accepts any node of `cluster` that has the expected founding
+    /// id, which distinguishes clusters with the same number.
     pub fn new(cluster: u64, codec: Codec, pool: Pool, founding: ExpectedFounding) -> Session {
         let Limits {
             client_queue_bytes_max,

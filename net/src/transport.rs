@@ -75,7 +75,7 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Returns a frame that has a head and no bulk.
+    /// Returns a frame without a payload.
     pub fn bare(kind: u8, head: &[u8]) -> Outgoing {
         Outgoing {
             kind,
@@ -121,7 +121,8 @@ pub enum PeerChange {
     /// Disconnects the node with this id and refuses it from then on, because it was removed from
     /// the cluster.
     Refuse(u32),
-    /// Disconnects and refuses all nodes whose version does not support this format level.
+    /// Disconnects and refuses all nodes whose version does not support this format level (the version of the cluster's
+    /// formats).
     Require(u8),
     /// Protects a peer's connection from being replaced by another process with the same node id,
     /// until the peer has been silent for this many nanoseconds. Without this setting, the newer

@@ -1,4 +1,4 @@
-//! Property tests of the parsers of frame heads and certificates.
+//! Property tests of the parsers of frame heads (the message fields) and certificates.
 //!
 //! Arbitrary bytes must never cause a panic, and accepted heads must encode to the same bytes
 //! again.

@@ -17,7 +17,7 @@ use proptest::prelude::*;
 
 use crate::world::{CLUSTER, cases};
 
-/// Returns a frame with these lengths of head and bulk pieces, and content derived from them.
+/// Returns a test frame whose head and payload pieces have these lengths. The content is derived from the lengths.
 fn outgoing(head_len: usize, pieces: &[usize]) -> Outgoing {
     let content = |len: usize| {
         (0..len)

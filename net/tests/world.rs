@@ -59,7 +59,7 @@ pub(crate) fn client_address(number: u16) -> SocketAddr {
     SocketAddr::from(([192, 168, 0, 1], 5000 + number))
 }
 
-/// Returns an envelope with one message, whose content is derived from `sequence` and `bulk_len`.
+/// Returns an ENVELOPE frame with one message, whose content is derived from `sequence` and `bulk_len`.
 pub(crate) fn envelope(sequence: u64, bulk_len: usize) -> Outgoing {
     let mut builder = EnvelopeBuilder::new();
     builder.begin(Heartbeat {
@@ -120,7 +120,7 @@ pub(crate) fn malformed(error: FrameError) -> Refusal {
     Refusal::Malformed(error.number().into())
 }
 
-/// Answers a request with its own bulk.
+/// Answers a request by echoing its payload.
 pub(crate) fn echo(
     transport: &mut impl Transport,
     to: ConnectionId,

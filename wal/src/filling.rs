@@ -53,7 +53,7 @@ pub(crate) struct Filling {
     goal: usize,
     first_lsn: u64,
     pub(crate) records: u32,
-    /// The counts, by kind, of the records in all earlier blocks.
+    /// The counts of metadata records and of superseding entries in all earlier blocks.
     before: Tally,
     chain: Chain,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Closed {
     pub(crate) bytes: usize,
     pub(crate) records: u32,
     pub(crate) first_lsn: u64,
-    /// The counts, by kind, of all records in the log up to the end of this block.
+    /// The counts of metadata records and of superseding entries, up to the end of this block.
     pub(crate) upto: Tally,
     prefix: Option<SegmentHeader>,
     header: BlockHeader,

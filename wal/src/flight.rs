@@ -22,7 +22,7 @@ pub(crate) struct DurableState {
     pub(crate) live: u64,
     /// The segment and offset at which the block ends.
     pub(crate) end: (u64, u32),
-    /// The counts, by kind, of all records up to the end of the block.
+    /// The counts of metadata records and of superseding entries, up to the end of the block.
     pub(crate) tally: Tally,
 }
 

@@ -66,7 +66,7 @@ pub(crate) struct LogWatermark {
     /// The sequence number of the last durable block.
     pub(crate) block: u64,
     pub(crate) next_lsn: u64,
-    /// The counts, by kind, of all records before `next_lsn`.
+    /// The counts of metadata records and of superseding entries before `next_lsn`.
     pub(crate) tally: Tally,
     /// True if the process that stored the watermark knew that the log held all acknowledged
     /// records.

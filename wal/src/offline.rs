@@ -10,7 +10,8 @@ use crate::record::Record;
 use crate::recovery::{self, Opening, ShownOnly, Visit};
 use crate::wal::Wal;
 
-/// Holds the result of reading a stopped node's log: its creation time, its end and its watermarks.
+/// The result of reading a stopped node's log: its creation time, its end, and its watermarks, which record how far the
+/// log was durable.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StoppedLog {

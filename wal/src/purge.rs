@@ -31,8 +31,8 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// The state of a log's purge.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
-    /// The files that still hold old records, by slot. Once a file is free, its value is the number of the segment that
-    /// was the newest when the purge noticed that.
+    /// The files that still hold old records, by file number. Once a file is free, its value is the number of the
+    /// segment that was the newest when the purge noticed that.
     stale: BTreeMap<u32, Option<u64>>,
     /// The file that is being overwritten, and the offset of its next write.
     current: Option<(u32, u64)>,

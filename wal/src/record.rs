@@ -7,7 +7,8 @@
 //!                      34  u8 kind  35  u8 flags  ..  payload, padded with zeros to 8
 //! ```
 //!
-//! - `header_crc` covers both lengths, so a valid header always gives the start of the next record.
+//! - The *head* is a small opaque part that the caller stores next to the payload. `header_crc` covers both lengths, so
+//!   a valid header always gives the start of the next record.
 //! - `payload_crc` is the CRC-32 (IEEE) of the payload alone. It is an end-to-end checksum: whoever creates the payload
 //!   computes it, and it travels unchanged from the client to the reader. For an encrypted payload, it covers the
 //!   stored bytes ([`crate::cipher::log`]).

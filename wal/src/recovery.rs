@@ -1,8 +1,8 @@
 //! Recovery opens a log: it returns every record that survived, truncates a torn tail and reports
 //! damage.
 //!
-//! Recovery walks the log block by block. A missing or incomplete block is a *hole*. Only evidence
-//! on the disk decides what a hole means:
+//! Recovery walks the log block by block. A missing or incomplete block is a *hole*. The meaning of a hole depends on
+//! the evidence on the disk, which includes the *watermarks*, a separate file that records how far the log was durable:
 //!
 //! | evidence that the block was durable | meaning | action |
 //! |---|---|---|

@@ -23,7 +23,7 @@ const RESERVED: usize = 2;
 /// The number of files that are preallocated for the next segment, in addition to the reserve.
 const READY: usize = 1;
 
-/// The placeholder slot number of a segment whose file is missing.
+/// The placeholder for the file number (slot) of a segment whose file is missing.
 pub(crate) const NO_SLOT: u32 = u32::MAX;
 
 /// A segment in use.

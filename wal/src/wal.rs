@@ -63,7 +63,7 @@ pub struct Wal<D: Device> {
     free: Vec<Buffer>,
     next_block: u64,
     next_lsn: u64,
-    /// The counts, by kind, of all records that were appended.
+    /// The counts of metadata records and of superseding entries among all appended records.
     tally: Tally,
     previous_crc: u32,
     durable: Lsn,
@@ -83,7 +83,7 @@ pub struct Wal<D: Device> {
     completions: Vec<Completion>,
     relocating: Vec<u32>,
     pub(crate) watermarks: Watermarks,
-    /// The counts, by kind, of all durable records.
+    /// The counts of metadata records and of superseding entries among all durable records.
     durable_tally: Tally,
     pub(crate) stats: Stats,
 }

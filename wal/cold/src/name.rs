@@ -3,7 +3,7 @@
 //!
 //! [`crate::kinds`] has the patterns of the names.
 //!
-//! - Segments and pages sort by index, and edits, snapshots and roots by number.
+//! - Segments and manifest pages sort by log index. A manifest's edits, snapshots and root pages sort by edit number.
 //! - A segment's name contains the first 128 bits of the file's BLAKE3 hash. Two different files
 //!   therefore never share a name, and an object is never overwritten with other content.
 //! - A name that garbage collection has released for deletion is never used again, because the deletion

@@ -123,14 +123,14 @@ impl Unfinished {
         let Some((segment, upload)) = self.orphans.front() else {
             return;
         };
-        // If the tier is busy, the next call tries again.
+        // If too many jobs are running, the next call tries again.
         if let Ok(id) = tier.abort(*segment, upload.clone()) {
             self.giving_up = Some((id, *segment, upload.clone()));
             self.orphans.pop_front();
         }
     }
 
-    /// Handles a finished job of the tier. Returns true if it was the job that aborts an upload.
+    /// Handles a finished job on the object store. Returns true if it was the job that aborts an upload.
     pub(crate) fn ended(
         &mut self,
         id: JobId,

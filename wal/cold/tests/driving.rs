@@ -1,4 +1,5 @@
-//! Shared helpers: files, keys, random numbers, and a loop that runs a tier until a job has ended.
+//! Shared helpers: files, keys, random numbers, and a loop that runs a `Tier` (the runner of jobs on a store) until a
+//! job has ended.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -146,7 +147,7 @@ impl<S: ObjectStore> Driven<S> {
         }
     }
 
-    /// Runs a sweep at the Unix time `now`.
+    /// Runs a sweep (garbage collection) at the Unix time `now`.
     pub(crate) fn sweep(&mut self, now: u64, grace: u64) -> Result<Swept, JobError> {
         let id = self.tier.sweep(GROUP, now, grace).expect("it is idle");
         match self.finish(id)? {

@@ -31,8 +31,8 @@ fn store_locked(node: &mut Real, name: &str, until: u64) {
         .expect("it is locked");
 }
 
-/// Deletes locked objects. Checks that a restore still finds all of them, and that a node still
-/// finds the chapters of its old history.
+/// Deletes locked objects. Checks that a restore still finds all of them, and that a node still finds the files that
+/// hold its old transfers.
 pub(crate) fn outlives_its_deletion(mut node: Real, mut reader: Real, until: u64) {
     let [hidden, unlocked, present] = ["1", "2", "3"].map(|name| format!("{RESTORE_POINTS}{name}"));
     node.create("owner", "").expect("it is stored");

@@ -1,4 +1,5 @@
-//! Tests nodes that upload, expire, merge, sweep and read on one store and are killed at any step.
+//! Tests nodes that share one store and are killed at any step, while they upload, expire, merge, garbage-collect and
+//! read segments.
 //!
 //! Every segment that the manifest references must be in the store.
 

@@ -152,7 +152,7 @@ pub enum SegmentError {
         /// The term of the entry.
         found: u64,
     },
-    /// The entry's head or payload exceeds its limit.
+    /// The entry's payload, or its head (the small opaque part next to the payload), exceeds its size limit.
     #[error("the head or payload of entry {index} is too large")]
     TooLarge {
         /// The index of the entry.

@@ -196,7 +196,7 @@ impl FolderState {
         self.path.join(name.to_string())
     }
 
-    /// Returns the path from which a file is read, which is in a subfolder if the file is retired.
+    /// Returns the path from which a file is read. A retired file, which listings leave out, is in a subfolder.
     fn found_path(&self, name: Name) -> PathBuf {
         match name.kind {
             FileKind::Chapter => retired::find(&self.path, name),

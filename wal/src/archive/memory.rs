@@ -62,7 +62,7 @@ type Offer = Option<Vec<(Name, Arc<Vec<u8>>, bool)>>;
 struct Inner {
     /// The finished files. Readers share their bytes, so a change makes a copy (copy-on-write).
     files: BTreeMap<Name, Arc<Vec<u8>>>,
-    /// The names of those files that are retired.
+    /// The names of the retired files, which can be read but which listings leave out.
     retired: BTreeSet<Name>,
     offers: BTreeMap<u64, Offer>,
     /// The unfinished files, each as a list of its pieces.
@@ -78,7 +78,7 @@ struct Inner {
     /// The resource that the process lacks, and the number of opens that still succeed.
     shortage: Option<(Shortage, u64)>,
     set_aside: Vec<Name>,
-    /// The bytes that the readers of each chapter were given, until they are evicted.
+    /// The in-memory copy of each chapter file that its readers were given, until that copy is evicted.
     copies: BTreeMap<Name, Weak<Vec<u8>>>,
     /// The newest version of each chapter. It is used only when a test plants the bug that makes readers see the disk
     /// instead of a verified copy.

@@ -88,7 +88,7 @@ struct Written {
     before: Vec<Box<[u8]>>,
 }
 
-/// A range on the disk: slot, offset and length in bytes.
+/// A range on the disk: the slot (the file's number), and the offset and length in bytes.
 type Range = (u32, u64, u64);
 
 fn overlap(slot: u32, offset: u64, bytes: u64, other: Range) -> bool {

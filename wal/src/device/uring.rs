@@ -30,7 +30,7 @@ const FLIGHT_MAX: usize = 32;
 /// The maximum number of registered files, including the lock file. Further segment files are
 /// accessed by descriptor.
 const FILES_MAX: u32 = 1024;
-/// The index of the lock file among the registered files. The file of slot `n` has index `n + 1`.
+/// The index of the lock file among the registered files. Segment file number `n` has index `n + 1`.
 const LOCK: u32 = 0;
 
 struct InFlight {

@@ -84,8 +84,8 @@ pub(crate) struct Survey {
 
 /// Reads the beginning of every file.
 ///
-/// `is_known` is true if the watermarks prove that a log existed here. Unreadable files then count
-/// as a log that lost everything, and not as another program's data.
+/// `is_known` is true if the separate watermark file proves that a log existed here. Unreadable files then count as a
+/// log that lost everything, and not as another program's data.
 pub(crate) fn survey<D: Source>(
     window: &mut Window<'_, D>,
     slots: &[u32],

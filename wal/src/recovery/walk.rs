@@ -40,7 +40,7 @@ pub(crate) struct Walk<'a, D: Source> {
     /// The sequence number that the next block must have.
     pub(crate) expected: u64,
     pub(crate) next_lsn: u64,
-    /// The counts, by kind, of all records before `next_lsn`, if they are known.
+    /// The counts of metadata records and of superseding entries before `next_lsn`, if they are known.
     pub(crate) tally: Option<Tally>,
     /// The header checksum of the previous block, if that block was readable.
     pub(crate) previous_crc: Option<u32>,

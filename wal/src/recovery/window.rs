@@ -265,7 +265,7 @@ impl<'a, D: Source> Window<'a, D> {
         PIECE_BYTES.min(self.segment_bytes as usize)
     }
 
-    /// Returns the slot and offset of the next piece to read ahead.
+    /// Returns the file number and offset of the next piece to read ahead.
     fn next_location(&self) -> Option<(u32, u64)> {
         let (slot, end) = match self.ahead.back() {
             Some(last) => (last.slot, last.end()),

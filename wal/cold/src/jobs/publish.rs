@@ -494,7 +494,7 @@ impl Publisher {
         if matches!(&self.change, Change::Put(put) if edit.swept.contains(&put.segment.object())) {
             return Err(self.failure(number, ManifestError::Swept));
         }
-        // Older roots are skipped, since a sweep may have deleted them.
+        // Older roots are skipped, since garbage collection may have deleted them.
         let recent_root = root.filter(|_| self.newest - number < SNAPSHOT_EVERY);
         if let Some(hash) = recent_root
             && let Some(manifest) = self.read_root(store, number, hash).await?

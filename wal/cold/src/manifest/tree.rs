@@ -3,9 +3,9 @@
 //!
 //! - A manifest in memory is a sorted mix of lines and links that never overlap. *Opening* a page
 //!   replaces its link with its content.
-//! - An edit is applied only to lines, so the pages that it touches are opened first.
-//! - A checkpoint *packs* the manifest, which moves older lines and links into new pages. Only the newest stay in the
-//!   root, so the root's size depends only on the height of the tree.
+//! - An edit (one change of the manifest) is applied only to lines, so the pages that it touches are opened first.
+//! - A checkpoint is an edit that also *packs* the manifest. Packing moves older lines and links into new pages. Only
+//!   the newest stay in the root, so the root's size depends only on the height of the tree.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The running jobs of a tier, with the limits on their number and on their memory.
+//! The table of the jobs that run on one object store, with the limits on their number and on their memory. A `Tier`
+//! owns the table.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Poll;
@@ -38,7 +39,7 @@ struct RunningJob {
 enum Progress {
     None,
     Upload(Segment, Shared<Option<Resume>>),
-    /// The group and the cursors of a partial sweep.
+    /// The group and the cursors of a partial sweep (garbage collection).
     Sweep(u64, Shared<Option<SweepCursors>>),
 }
 

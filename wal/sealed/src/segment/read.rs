@@ -25,7 +25,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
     /// Opens a segment. The cost is proportional to its number of blocks.
     ///
     /// # Errors
-    /// Returns a damage report if the header, the footer or the envelope is damaged.
+    /// Returns a damage report if the header, the footer or the trailer is damaged.
     pub fn open(bytes: B) -> Result<Self, Damage> {
         open::open(bytes)
     }

@@ -147,7 +147,7 @@ impl SegmentWriter {
         Ok(Taken::Whole)
     }
 
-    /// Checks an entry and puts its header and head into a block.
+    /// Checks an entry, and puts everything of its record except the payload into a block.
     fn begin(&mut self, entry: &Entry<'_>, out: &mut Vec<u8>) -> Result<usize, SegmentError> {
         let index = entry.index;
         if index != self.next || self.part.is_some() || self.tail.is_some() {

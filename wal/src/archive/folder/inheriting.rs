@@ -86,7 +86,7 @@ fn fill(state: &FolderState, offer: &Path, manifest: Name, files: &Inheritance) 
     }
     let (mut folders, mut names) = (BTreeSet::new(), BTreeSet::new());
     for (name, path) in all {
-        // A listed file takes precedence over a retired one of the same name.
+        // If a current file and a retired (unlisted) file have the same name, the current file wins.
         let inherited = files.name_of(name, manifest).filter(|_| names.insert(name));
         let link = match inherited {
             None => continue,
