@@ -50,7 +50,7 @@ struct OpenHolds {
     account: AccountRow,
     period: Period,
     slots: Walk,
-    /// The best matches so far, in the order of the reply. At most the filter's limit of them is kept.
+    /// The matching holds found so far that come first in the reply's order. No more than the filter's limit are kept.
     found: BTreeMap<u64, Transfer>,
 }
 

@@ -41,7 +41,8 @@ trait Owner: Event {
     const EXISTS: u32;
     fn id(&self) -> u128;
     fn accounts(&self) -> [u128; 2];
-    /// Returns the ledger in which the event would be booked, or `None` if the event names the wrong ledger.
+    /// Returns the ledger in which a transfer would be booked. Returns `None` for an account, and for a transfer with a
+    /// wrong ledger, debit account or pending transfer.
     fn booked_in(&self, state: &State) -> Option<u32>;
 }
 
