@@ -33,7 +33,8 @@ use crate::runner::Store;
 pub struct Pass {
     /// The number of segments and stored snapshots that were replaced, by this pass or meanwhile by another writer.
     pub replaced: u64,
-    /// The reason why the first object that may have an erased key was left as it is.
+    /// The reason why the pass left an object unchanged that may have an erased key. Only the first such reason is
+    /// kept.
     pub obstacle: Option<ObjectError>,
 }
 
@@ -53,7 +54,8 @@ impl Pass {
 #[derive(Debug, Default)]
 pub struct GroupRedaction {
     owners: BTreeMap<Segment, Owners>,
-    /// The stored snapshots in which the present redactor has nothing to zero, each with whether it keeps erased data.
+    /// The stored snapshots in which the current redactor found no key to zero. The value is true if the snapshot still
+    /// has erased data that cannot be redacted.
     clean: BTreeMap<StateName, bool>,
     /// The retention period of the backup in seconds, if it has one.
     pub period: Option<u64>,
@@ -119,7 +121,8 @@ pub(crate) fn is_passing(error: &ObjectError) -> bool {
     matches!(error, ObjectError::Store { source, .. } if source.is_passing())
 }
 
-/// Returns whether the store has refused a request for another reason than a known lock, such as a missing right.
+/// Returns whether the store has refused a request, for example for lack of a permission. A refusal because of a known
+/// lock does not count.
 #[must_use]
 pub fn is_refusal(error: &ObjectError) -> bool {
     matches!(error, ObjectError::Store { source: source @ StoreError::Denied(why), .. } if why != LOCKED && !source.is_retained())

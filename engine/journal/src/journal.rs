@@ -1,4 +1,4 @@
-//! An append-only sequence of records that can be read by position and by key, for years.
+//! An append-only sequence of records that can grow for years. Records are read by position or by key.
 //!
 //! ```text
 //! old history                 mapped chapters     closed drafts     the open draft
@@ -7,7 +7,7 @@
 //!
 //! - Where a chapter closes depends only on the records, so all replicas write the same chapters.
 //! - The memory is bounded by the limits on drafts and on mapped chapters, and by the page cache.
-//! - The digest covers all records with their keys, and does not depend on where they lie.
+//! - The digest covers all records with their keys, and does not depend on where they are stored.
 
 mod old_history;
 pub(crate) mod reading;
@@ -32,7 +32,8 @@ use crate::records::writer::Writer;
 use crate::tiering::Tiering;
 use crate::volumes::cache::PageCache;
 
-/// An odd number by which the digest is multiplied for each record, so that it depends on their order.
+/// An odd number by which the digest is multiplied for each record, so that the digest depends on the order of the
+/// records.
 const DIGEST_FACTOR: u128 = 0x9E37_79B9_7F4A_7C15;
 
 /// The size at which a journal closes a chapter. It must be equal on all replicas, and can never change.
@@ -128,7 +129,7 @@ impl Journal {
         }
     }
 
-    /// Appends a record that each of these keys will find, and returns its position.
+    /// Appends a record, indexes it under each of these keys, and returns its position.
     ///
     /// # Errors
     /// Fails and changes nothing if the record exceeds [`RECORD_BYTES_MAX`] or [`KEYS_MAX`].
@@ -169,7 +170,7 @@ impl Journal {
         self.len() == 0
     }
 
-    /// Returns a hash of all records and keys in their order. It reads none of them.
+    /// Returns a hash of all records and keys, in order. The hash is kept up to date, so this call reads no record.
     #[must_use]
     pub const fn digest(&self) -> u128 {
         self.digest

@@ -1,5 +1,5 @@
-//! The history of a replicated state machine, which grows for years and lies in memory, on the disk and
-//! in an object store.
+//! Stores the history of a replicated state machine. The history grows for years, and is spread over memory, the disk
+//! and an object store.
 //!
 //! Finished rows are written to immutable [`chapter`]s. [`tiering`] moves the older chapters out of
 //! memory, and [`volumes`] index, verify, upload, evict and repair them. A state machine either

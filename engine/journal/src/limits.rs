@@ -34,12 +34,12 @@ pub const KEYS_MAX: usize = 4_096;
 /// The most bytes of records that one query may read. Each record counts 64 bytes more than its size.
 pub const READ_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum size of a journal's chapter in bytes. With this limit, the page checksums of eight chapters
-/// fit into one read from a peer, which the head file of their index volume requires.
+/// The maximum size of a journal's chapter in bytes. The head file of an index volume holds the page checksums of eight
+/// chapters. This limit keeps that file small enough for one read from a peer.
 pub(crate) const CHAPTER_BYTES_MAX: usize = 8 << 20;
 
-/// A journal's chapter closes once it has this many keys for each row that it could hold. That bounds the
-/// memory for building an index volume.
+/// A journal's chapter closes once its keys number this many times its row capacity. That bounds the memory for
+/// building an index volume.
 pub(crate) const KEYS_PER_ROW: usize = 4;
 
 /// The number of closed chapters in memory at which a journal takes no further commands.

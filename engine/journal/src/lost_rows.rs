@@ -1,5 +1,5 @@
-//! The records with which an operator learns that every copy of some old rows is gone, and accepts
-//! their loss.
+//! The messages that tell an operator that every copy of some old rows is gone, and by which the operator accepts the
+//! loss.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -54,15 +54,16 @@ pub struct LostRows {
     pub(crate) seed: U64,
 }
 
-/// The start of the reply to `get_lost_rows` (236). The accepted [`LostRows`] follow it, and then
-/// those that the answering replica has found.
+/// The header of the reply to `get_lost_rows` (236). It is followed by the accepted [`LostRows`], and then by the
+/// losses that the answering replica has found.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 #[non_exhaustive]
 pub struct LossReport {
-    /// The number of rows in a chapter. It is 0 for a journal, whose losses have [`LostRows::positions`].
+    /// The number of rows in a chapter. It is 0 for a journal, where [`LostRows::positions`] says which records are
+    /// lost.
     pub chapter_rows: U64,
-    /// The number of accepted records.
+    /// The number of [`LostRows`] records that an operator has accepted.
     pub accepted: U64,
     /// The number of members that the replica cannot query for their files.
     pub absent_peers: U64,

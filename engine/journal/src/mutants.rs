@@ -13,8 +13,7 @@ pub enum Mutant {
     RootSkipped,
     /// Old history is evicted from the disk before the object store has it.
     EvictsUnstored,
-    /// Old history is evicted from the disk because it was once uploaded, without reading it back from
-    /// the object store.
+    /// Old history is evicted from the disk after its upload, without being read back from the object store first.
     EvictsOnTrust,
     /// The old history in the object store is not scrubbed, and counts as readable.
     StoreUnscrubbed,

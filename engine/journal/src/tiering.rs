@@ -1,8 +1,8 @@
 //! Moves a group's history from mapped chapters to its disk and to the object store.
 //!
-//! The *horizon* is the row at which old history ends. A log entry moves it, so it is replicated state, as are
-//! the history's [`Origin`] and the losses that an operator has accepted. Below the horizon, chapters are not
-//! mapped, a snapshot does not list them, and reads find them through [`crate::volumes`].
+//! The *horizon* is the row at which old history ends. A log entry moves the horizon, so the horizon is replicated
+//! state. The history's [`Origin`] and the losses that an operator has accepted are replicated too. Below the horizon,
+//! chapters are not mapped, a snapshot does not list them, and reads find them through [`crate::volumes`].
 
 use std::sync::Arc;
 
@@ -21,13 +21,15 @@ use crate::volumes::names::CHILDREN;
 use crate::volumes::reader::Reader;
 use crate::volumes::row_format::RowFormat;
 
-/// The distance by which the horizon (the end of old history) stays behind the recent rows, counted in
-/// lowest-level index volumes. A prompt retry thus needs no old rows, and followers have time to build
-/// the volumes below the horizon.
+/// The distance by which the horizon (the end of old history) stays behind the recent rows, counted in lowest-level
+/// index volumes.
+///
+/// So a client's prompt retry of a request needs no old rows, and followers have time to build the volumes below the
+/// horizon.
 const VOLUMES_ABOVE: usize = 2;
 
 /// New rows are refused as "busy" once the chapters above the horizon would fill this many index volumes. Those
-/// chapters cannot leave the disk, so the limit bounds its use.
+/// chapters cannot leave the disk, so the limit bounds disk use.
 const VOLUMES_ABOVE_MAX: usize = 64;
 
 /// A group's first horizon may lag behind by at most this many index volumes. Until an upgraded
@@ -56,8 +58,8 @@ pub struct Origin {
     pub time: U64,
 }
 
-/// The horizon, which is the row at which old history ends, with a summary of the rows below it that saves
-/// searching them.
+/// The horizon, which is the row at which old history ends. It includes a summary of the rows below it, so that many
+/// lookups need not search those rows.
 #[derive(
     Clone,
     Copy,
@@ -194,13 +196,13 @@ impl Tiering {
         }
     }
 
-    /// Returns the entry that records the origin, if it is due.
+    /// Returns the log entry that records the origin, if such an entry is due.
     pub fn due_origin(&self) -> Option<(u8, Vec<u8>)> {
         let cluster = self.origin_in.filter(|it| self.lacks_origin_in(*it))?;
         Some((SET_ORIGIN, cluster.to_le_bytes().to_vec()))
     }
 
-    /// Returns the entry that moves the horizon, if it is due.
+    /// Returns the log entry that moves the horizon, if a move is due.
     pub fn due_horizon(&self, chapters: &dyn Attached) -> Option<(u8, Vec<u8>)> {
         let size = self.volume_rows();
         let (mut horizon, attached) = (self.horizon, self.rows_in(chapters) / size);
@@ -233,7 +235,7 @@ impl Tiering {
         attached >= horizon + VOLUMES_ABOVE_MAX * self.volume_rows()
     }
 
-    /// Returns the first of the `attached` rows whose chapter a snapshot needs.
+    /// Returns the first row whose chapter a snapshot needs. `attached` is the number of rows in attached chapters.
     pub fn first_kept(&self, attached: usize) -> usize {
         // Even if all attached chapters are old history, the newest must stay, because the next
         // chapter's footer needs its checksum.
@@ -248,8 +250,8 @@ impl Tiering {
         kept.min(self.reader.trusted_rows()).max(unindexed) / size * size
     }
 
-    /// Returns the report on old history. The caller must fill in the numbers of all rows, of the rows in
-    /// memory and of the mapped chapters. `first_chapter` is the first one that a snapshot needs.
+    /// Returns the report on old history. `first_chapter` is the first chapter that a snapshot needs. The caller must
+    /// fill in three counts: all rows, the rows in memory, and the mapped chapters.
     pub fn report(&self, first_chapter: u64) -> Report {
         let mut report = Report::default();
         report.horizon = self.horizon.rows.get();
@@ -301,7 +303,7 @@ impl Tiering {
         is_true.then_some(()).ok_or(Refusal::MalformedBody)
     }
 
-    /// Records accepted losses. Returns false if it has left out one that is malformed or not new.
+    /// Records accepted losses. Returns false if it skipped a record that is malformed or already accepted.
     pub fn accept_loss(&mut self, records: &[LostRows]) -> bool {
         let (end, mut has_all) = (self.chapters(), true);
         for record in records {

@@ -116,7 +116,7 @@ fn two_leaders_that_merge_the_same_segments_leave_one_file_with_all_entries() {
         let second = old.second();
         old.uploader.tend(0, second);
         (0..turns).for_each(|_| drop(old.turn()));
-        // The new leader works on a copy, because the store still owes the old one its answers.
+        // The new leader uses a copy of the store, because the original still has pending answers for the old leader.
         let mut new = leading(NEW, Memory::new());
         copy_objects(&mut old, &mut new);
         new.run_maintenance();

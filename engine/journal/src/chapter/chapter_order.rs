@@ -1,13 +1,13 @@
-//! The order in which a group writes its chapters (immutable files of history), which
-//! determines their numbers. Tier 0 holds the rows, and the two upper tiers hold only indexes.
+//! The order in which a group writes its chapters (immutable files of history). That order determines their numbers.
+//! Tier 0 holds the rows, and the two upper tiers hold only indexes.
 //!
 //! - Tier-0 chapters follow the order of their rows. Every 32 chapters of one tier are followed by
 //!   the chapter of the next tier that indexes them.
 //! - Writing a top-tier index takes seconds, during which no rows could move from memory to disk. From
 //!   format level 2 on, such an index is therefore split into parts that are written between later
 //!   tier-0 chapters.
-//! - Once a group has a *horizon*, the row below which history is not kept in memory, only tier-0
-//!   chapters follow. Separate index files, called volumes, then replace the upper tiers.
+//! - The *horizon* is the row below which history is not kept in memory. Once a group has a horizon, it writes only
+//!   tier-0 chapters. Separate index files, called volumes, then replace the upper tiers.
 
 use crate::chapter::Name;
 use crate::limits::{FANOUT_BITS, PART, PART_EVERY, PARTS};
@@ -117,7 +117,7 @@ impl Shape {
         }
     }
 
-    /// Returns the chapter that follows these.
+    /// Returns the next chapter to be written after the counted ones.
     pub fn next(&self) -> Name {
         let due = self.after(self.tiers[0]);
         let tier = (1..=PART)
@@ -134,7 +134,7 @@ impl Shape {
         self.tiers[name.tier] += 1;
     }
 
-    /// Returns whether all lower-tier chapters exist from which the named chapter is built.
+    /// Returns whether the named chapter can be built, because all the lower-tier chapters that it covers exist.
     pub fn has_all_below(&self, name: Name) -> bool {
         let Name { tier, ordinal } = name.whole();
         tier == 0 || self.tiers[tier - 1] >> FANOUT_BITS > ordinal

@@ -105,8 +105,8 @@ impl Shape {
         entry as usize & ((1 << self.position_bits) - 1)
     }
 
-    /// Returns the value that an entry with this hash and row position would have, as a bound for
-    /// searching sorted entries.
+    /// Returns the value that an entry with this hash and row position would have. A search of sorted entries uses it
+    /// as a bound.
     #[inline]
     pub const fn bound(self, hash: u32, position: usize) -> u64 {
         self.entry(hash, 0) as u64 + position as u64
@@ -251,7 +251,7 @@ impl<'a> HashIndex<'a> {
     }
 }
 
-/// Builds a complete index in one call, from hashes that are [`joined`] with ascending positions.
+/// Builds a complete index in one call. Each input is a hash [`joined`] with a row position, and the positions ascend.
 pub(crate) fn write_all(shape: Shape, entries: &[u64]) -> Vec<u8> {
     let mut slices = vec![Vec::new(); shape.slices()];
     for entry in entries {

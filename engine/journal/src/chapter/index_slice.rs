@@ -3,7 +3,7 @@
 //!
 //! - A counting sort distributes the entries into small bins (`heaps` in the code) by the leading
 //!   bits of their hashes. That leaves only one or two entries per bin to sort.
-//! - Entries with equal hashes come in the order of their rows, or stay in that of the tier below.
+//! - Entries with equal hashes are in row order, or keep the order that they had in the tier below.
 //! - The indexes of blocks and of the tier below are merged without reading any row, because their
 //!   entries contain the hash and the row position.
 
@@ -33,8 +33,8 @@ pub struct IndexSlice {
 }
 
 impl IndexSlice {
-    /// Loads the entries of a tier-0 slice. Each of `entries` combines a hash and a row position. The
-    /// others are in `blocks`, which cover either all rows or none.
+    /// Loads the entries of a tier-0 slice from `entries` and from `blocks`. Each of `entries` combines a hash and a
+    /// row position. `blocks` covers either all rows or none.
     #[inline(always)]
     pub fn gather(&mut self, shape: Shape, slice: usize, entries: &[u64], blocks: &[Arc<Block>]) {
         self.begin(shape);
@@ -177,8 +177,8 @@ impl IndexSlice {
     }
 }
 
-/// The maximum number of rows with one key in one tier-0 chapter that keep individual entries.
-/// Reading that many rows touches about as many pages as searching the chapter's own index.
+/// A sparse index keeps an entry for each row only if at most this many rows of a tier-0 chapter share the key. Reading
+/// that many rows touches about as many pages as searching the chapter's own index.
 const FEW: usize = 3;
 
 /// Returns whether a sparse-index entry with this row position refers to a whole tier-0 chapter,

@@ -4,7 +4,7 @@ use core::ops::ControlFlow;
 
 use crate::chapter::hash_index::HASH_BITS;
 
-/// A field of a row by whose values the row can be found.
+/// An indexed field of a row. Rows can be looked up by its value.
 pub trait KeyField {
     /// Returns the hash of a value of this field. The function is part of the format of the chapters.
     fn hash(self, value: u128) -> u64;

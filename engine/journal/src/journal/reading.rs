@@ -1,7 +1,7 @@
-//! Runs a query that reads a journal, and runs it again once the pages that it has missed are loaded.
+//! Runs a query that reads a journal. If the query has cache misses, it runs again once those pages are loaded.
 //!
-//! - The result of an attempt that has missed a page or met an error is discarded, whatever the query has made
-//!   of it. No answer therefore takes an unreadable record for an absent one.
+//! - If an attempt has a cache miss or an error, its result is discarded, even if the query has ignored the failure. So
+//!   no answer mistakes an unreadable record for an absent one.
 //! - A read goes on after a miss, to find further pages that can be loaded in parallel.
 //! - An index only names candidates, so every record's own keys are compared.
 
@@ -35,8 +35,10 @@ pub enum Order {
     NewestFirst,
 }
 
-/// A read cannot be finished in this attempt. The query should end, because its answer will not be used. It
-/// is run again when the records are loaded, or its client gets an error.
+/// A read cannot be finished in this attempt. The query should end, because its answer will not be used. The query runs
+/// again once the records are loaded.
+///
+/// If they cannot be loaded, its client gets an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the records cannot be read in this attempt")]
 #[non_exhaustive]
@@ -174,7 +176,7 @@ impl<'a> Reading<'a> {
         self.search(None, self.existing(&positions), order, limit)
     }
 
-    /// Returns the first `limit` records at these positions that have a key. Fewer records mean that there
+    /// Returns the first `limit` records that have this key and lie at these positions. Fewer records mean that there
     /// are no more. The next page lies beyond the position of the last record.
     ///
     /// # Errors
@@ -271,8 +273,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Runs a read, and returns its result only if all its pages were cached. If they were and it still found
-    /// nothing, the journal is reported as damaged.
+    /// Runs a read, and returns its result only if all its pages were cached. If all pages were cached and the read
+    /// still found nothing, the journal is reported as damaged.
     fn needing<T>(&self, read: impl FnOnce() -> Option<T>) -> Option<T> {
         let misses = self.reader().misses();
         let found = read();

@@ -229,7 +229,7 @@ impl Journal {
         if self.len() < head.records[1].get() {
             return Err(RestoreError::Incomplete);
         }
-        // Which chapters a snapshot needs follows from the horizon and from their number.
+        // The horizon and the number of chapters determine which chapters a snapshot needs.
         self.mapped = Mapped::starting_at(head.chapters.get());
         let needed = self.first_chapter()..head.chapters.get();
         self.mapped = Mapped::starting_at(needed.start);

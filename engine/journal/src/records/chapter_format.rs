@@ -78,8 +78,8 @@ impl RowFormat for RecordFormat {
             && chapter.section(STARTS).len() == count as usize * size_of::<U32>()
     }
 
-    /// Lists 64 bits of each key's hash. With the 30 bits of a chapter's index, a search would visit more
-    /// chapters in vain the more keys the history has.
+    /// Lists 64 bits of each key's hash. A chapter's own index has only 30 bits, and with those the false positives of
+    /// a search would grow with the number of keys in the history.
     fn list_keys(&self, chapter: &ChapterFile, keys: &mut VolumeKeys<'_>) {
         let (entries, size) = (
             Entries::of(chapter),

@@ -1,7 +1,7 @@
 //! The records of one chapter while they are in memory.
 //!
-//! This file is on the path of every appended record. An append only copies bytes and hashes the keys.
-//! The keys are sorted when a search first needs them, because most records reach their chapter unsearched.
+//! This file is on the path of every appended record. An append only copies bytes and hashes the keys. The keys are
+//! sorted when a search first needs them, because most records are written to their chapter before any search.
 
 use core::ops::{ControlFlow, Range};
 use std::sync::{Mutex, PoisonError};
@@ -26,7 +26,7 @@ pub(crate) struct Draft {
     pub(crate) starts: Vec<U32>,
     /// The hash of each key, [`joined`] with the slot of its record.
     pub(crate) keys: Vec<u64>,
-    /// An index over each [`BLOCK`] of `keys`, as far as searches have needed them.
+    /// An index over each [`BLOCK`] of `keys`. The indexes are built lazily, when a search needs them.
     blocks: Mutex<Vec<Block>>,
 }
 
@@ -70,7 +70,7 @@ impl Draft {
         }
     }
 
-    /// Returns a copy of the entries, which cannot be searched.
+    /// Returns a copy that has only the entries. The copy cannot be searched by key.
     pub(crate) fn copy_entries(&self) -> Self {
         Self {
             bytes: self.bytes.clone(),
@@ -87,8 +87,10 @@ impl Draft {
         self.blocks = Mutex::default();
     }
 
-    /// Calls `visit` for each of these slots (indexes of records in this draft) whose record may have the
-    /// key, forwards or backwards, until `visit` breaks. The same slot may be visited twice in succession.
+    /// Calls `visit` for each of these slots whose record may have the key, until `visit` breaks. A slot is a record's
+    /// index in this draft.
+    ///
+    /// The slots are visited forwards or backwards. The same slot may be visited twice in succession.
     pub(crate) fn visit(
         &self,
         key: Key,

@@ -1,4 +1,4 @@
-//! What one query has found in old history, kept from one attempt to the next.
+//! Keeps what one query has found in old history, from one attempt at the query to the next.
 //!
 //! Old history never changes, so these results stay true. Because of them, each attempt gets further than
 //! the one before, even if the query reads more pages than the cache holds.
@@ -12,7 +12,7 @@ pub(crate) const OVERHEAD_BYTES: usize = 64;
 /// A record's position and its entry.
 type Entry = (u64, Vec<u8>);
 
-/// The state of a search: the key that it wants, if any, its next row, and whether it goes backwards.
+/// The state of a search. It holds the wanted key (if any), the next row, and whether the search goes backwards.
 pub(crate) type Cursor = (Option<Vec<u8>>, usize, bool);
 
 /// The result of one step of a search.

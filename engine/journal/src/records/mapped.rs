@@ -49,8 +49,8 @@ impl Mapped {
         (self.files.back()).map_or(0, |file| file.footer().checksum.get())
     }
 
-    /// Attaches a chapter, unless it does not continue the numbers, the positions and the chain of
-    /// checksums.
+    /// Attaches a chapter, provided that its number, its first position and its previous checksum all continue from the
+    /// last chapter.
     pub(crate) fn add(&mut self, file: ChapterFile, row_bits: u32) -> Result<(), RestoreError> {
         let footer = file.footer();
         let follows_old_history = self.files.is_empty() && self.end() > 0;

@@ -1,8 +1,8 @@
-//! Finds the *band* of an index volume, which is the range in which its ids increase with time.
+//! Finds the *band* of an index volume, which is the range of ids that increase with time.
 //!
-//! Ids within the band need no entries in the volume's id table, because the id ranges in the volumes'
-//! head files lead to their chapters. All other ids get entries, so an out-of-order id costs only its
-//! own entry. No answer depends on the choice of the band.
+//! Ids within the band need no entries in the volume's id table, because the id ranges in the volumes' head files lead
+//! to their chapters. All other ids get entries, so an out-of-order id costs only its own entry. The choice of the band
+//! affects only performance, and never the result of a lookup.
 
 use crate::volumes::head::IdRange;
 

@@ -1,8 +1,8 @@
 //! Sorts the entries of one piece (file) of an index volume's table, by a radix sort on the leading
 //! bits of their keys.
 //!
-//! The keys are hashes, so they spread evenly over the bins, and each bin fits into the processor's
-//! cache. Keys that a client has made to crowd together fall back to a comparison sort.
+//! The keys are hashes, so they spread evenly over the bins, and each bin fits into the processor's cache. If a client
+//! has chosen keys whose hashes cluster, the sort falls back to comparisons.
 
 use core::hint::select_unpredictable;
 
@@ -28,7 +28,7 @@ pub(super) struct Bins {
 }
 
 impl Bins {
-    /// Creates bins that need not grow, and so copy nothing, for about `expected` entries.
+    /// Creates bins with room for about `expected` entries, so that they need no reallocation.
     pub(super) const fn new(piece_bits: u32, expected: usize) -> Self {
         Self {
             bins: Vec::new(),
@@ -53,8 +53,8 @@ impl Bins {
         self.bins.resize_with(1 << BIN_BITS, bin);
     }
 
-    /// Returns consecutive runs of all entries, sorted, and with equal keys joined. All keys must belong
-    /// to the piece with this number.
+    /// Returns all entries as consecutive sorted runs, in which entries with equal keys are merged. All keys must
+    /// belong to the piece with this number.
     pub(super) fn sorted(self, piece: u64) -> Vec<Run> {
         let (mut sorted, mut starts, mut runs) = (Vec::new(), Vec::new(), Vec::new());
         for (bin, mut entries) in (0..).zip(self.bins).filter(|bin| !bin.1.is_empty()) {
@@ -70,8 +70,9 @@ impl Bins {
     }
 }
 
-/// Fills `sorted` with the entries, which agree in `shared_bits` leading bits. A counting sort with more
-/// counters than entries leaves few for the insertion sort to move.
+/// Sorts the entries into `sorted`. All entries have the same `shared_bits` leading bits.
+///
+/// A counting sort runs first. It has more counters than entries, so the insertion sort that follows moves few entries.
 #[inline(always)]
 fn sort(entries: &[u64], shared_bits: u32, starts: &mut Vec<u32>, sorted: &mut [u64]) {
     let bits = entries.len().ilog2() + 2;
@@ -101,8 +102,8 @@ fn sort(entries: &[u64], shared_bits: u32, starts: &mut Vec<u32>, sorted: &mut [
     }
 }
 
-/// Copies the sorted entries to `joined`, and merges those with equal keys. Both must have the same
-/// length at first, which must not be 0.
+/// Copies the sorted entries to `joined`, and merges those with equal keys. Both buffers must start with the same,
+/// nonzero length.
 fn join(sorted: &[u64], joined: &mut Vec<u64>) {
     let (mut last, mut position) = (sorted[0], 0);
     for entry in sorted {

@@ -90,7 +90,7 @@ impl Cache {
         self.owners
     }
 
-    /// Returns whether half of the cache would remain for pages beside another filter of this size.
+    /// Returns whether a further Bloom filter of this size would leave at least half of the cache for pages.
     pub(super) const fn has_room_for_filter(&self, bytes: usize) -> bool {
         self.filter_bytes + bytes <= self.bytes_max / 2
     }

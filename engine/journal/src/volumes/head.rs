@@ -68,12 +68,13 @@ pub(super) struct Summary {
     pub(super) timestamp_last: U64,
     /// The range of the increasing ids, which have no entries in the volume's id table.
     pub(super) band: IdRange,
-    /// The highest id in the `band` of any volume so far. The first value excludes the last volume of
-    /// height 1, and the second includes it.
+    /// The highest id in the `band` of any volume up to this one. The first value leaves out the last volume of height
+    /// 1, and the second value includes that volume.
     pub(super) reach: [U128; 2],
     /// The range of the ids that have entries in the volume's id table.
     pub(super) listed: IdRange,
-    /// 1 if the table of fields covers the common values of all rows; see `Footer::common_values`.
+    /// 1 if the table of fields also indexes the common values (those that many rows share) for all of the volume's
+    /// rows; see `Footer::common_values`.
     pub(super) has_common_values: U64,
     pub(super) tables: [Layout; 2],
 }
@@ -91,7 +92,7 @@ pub(super) struct ChapterEntry {
     /// The number of the chapter's file.
     pub(super) file: U64,
     pub(super) bytes: U64,
-    /// The range of those ids of the chapter that lie in the volume's `band` of increasing ids.
+    /// The range of the chapter's ids that lie in the volume's `band` (its range of increasing ids).
     pub(super) band: IdRange,
     pub(super) footer: Footer,
 }

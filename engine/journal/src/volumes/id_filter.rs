@@ -1,8 +1,10 @@
-//! A Bloom filter in memory over the keys in the id tables of all index volumes. It proves most new
-//! random ids absent with one access, instead of one for each top-level volume.
+//! A Bloom filter in memory over the keys in the id tables of all index volumes. For most new random ids, one memory
+//! access shows that the id is absent.
 //!
-//! The filter is split into blocks of 256 bits, and a key sets one bit in each word of one block.
-//! It is never stored, and no answer depends on its size.
+//! Without the filter, each top-level volume costs an access.
+//!
+//! The filter is split into blocks of 256 bits, and a key sets one bit in each word of one block. The filter is never
+//! stored, and its size affects only performance.
 
 use memmap2::{Advice, MmapMut};
 use rows::prefetch::prefetch;
@@ -12,14 +14,14 @@ use crate::volumes::cache::PageCache;
 
 type Block = [u32; 8];
 
-/// The number of ids in a block of a full filter, whose false-positive rate is then 1 in 800.
+/// The number of ids per block at which the filter counts as full. Its false-positive rate is then 1 in 800.
 const IDS_PER_BLOCK: u64 = 16;
 
 pub(super) struct IdFilter {
     blocks: MmapMut,
-    /// The cache against whose limit the blocks count.
+    /// The page cache. The filter's memory counts against the cache's size limit.
     cache: PageCache,
-    /// The number of the oldest chapters whose keys are all in the filter.
+    /// The filter holds all keys of this many chapters, counted from the oldest.
     pub(super) chapters: u64,
 }
 

@@ -61,8 +61,8 @@ impl Link {
     }
 }
 
-/// The mapping between a group's file numbers and its chapters with rows. Old formats have index
-/// chapters in between, which old history does not need.
+/// The mapping between a group's file numbers and its chapters with rows. In old formats, index-only chapters lie
+/// between the chapters with rows. Old history does not need them.
 #[derive(Clone, Debug)]
 pub struct ChapterOrder {
     shape: Shape,
@@ -90,7 +90,7 @@ impl ChapterOrder {
         orders.any(|shape| Self::new(shape, Arc::default()).is_index(number))
     }
 
-    /// Returns whether the order of chapters is final, which it is once the group has any old history.
+    /// Returns whether the order of chapters is final. It is final once the group has any old history.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         self.shape.indexed != u64::MAX
@@ -188,13 +188,13 @@ impl Position {
         self.volume().head_file()
     }
 
-    /// Returns the first file of each table. A volume of height 1 has exactly these.
+    /// Returns the first file of each table. A volume of height 1 has no other table files.
     #[must_use]
     pub fn first_pieces(self) -> [u64; 2] {
         [Table::Ids, Table::Fields].map(|table| self.volume().piece_file(table, 0))
     }
 
-    /// Returns the last volume of height 1 that this one covers, which ends with the same chapter.
+    /// Returns the last volume of height 1 that this volume covers. Both end with the same chapter.
     #[must_use]
     pub const fn last_descendant(self) -> Self {
         Self::new(1, self.volume().chapters().end / VOLUME_CHILDREN - 1)

@@ -6,7 +6,7 @@
 //! - The pages that a write needs are requested from the disk at once. Pages for queries are
 //!   requested a few at a time, so that neither a write nor the log queues behind them, and no pass
 //!   of the event loop has many to verify.
-//! - A page that no source has is not requested again for a short time, and its readers are refused.
+//! - A page that no source has is not requested again for a short time, and reads that need it fail during that time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,14 +24,14 @@ const REMOTE_READS_MAX: usize = 64;
 /// Pages for queries wait while a group has this many disk reads in flight.
 const DISK_READS_MAX: usize = 2;
 
-/// The nanoseconds after which a reader that has got none of its pages is refused.
+/// The nanoseconds after which a read fails if none of its pages has arrived.
 const LOAD_TIMEOUT_NS: u64 = 5_000_000_000;
 
 /// The nanoseconds after which a slow disk read is reported as a wait for the object store, because the
 /// index volumes may first have to be fetched from there. It is shorter than a client's retry interval.
 const DISK_TIMEOUT_NS: u64 = 1_000_000_000;
 
-/// The nanoseconds for which a page that no source has is not requested again.
+/// The nanoseconds to wait before a page is requested again, after all sources have failed to provide it.
 const REST_NS: u64 = 200_000_000;
 
 /// Returns the sources that may have a file, in the order in which they are tried.
@@ -92,7 +92,8 @@ impl Missed {
 #[derive(Default)]
 pub(super) struct Loader {
     loads: BTreeMap<Part, Load>,
-    /// The parts that have not been requested from the disk yet, for writes and for reads.
+    /// The parts that have not been requested from the disk yet. This field has those that writes wait for, and the
+    /// next has those for queries.
     urgent: Vec<Part>,
     local: VecDeque<Part>,
     remote: VecDeque<Part>,
@@ -195,7 +196,7 @@ impl Loader {
         self.in_flight.contains_key(&token)
     }
 
-    /// Takes the answer to one of its requests, and puts intact pages into the cache.
+    /// Handles the answer to one of the loader's requests, and puts intact pages into the cache.
     pub(super) fn answer(&mut self, token: u64, answer: FileAnswer, owner: u64, cache: &mut Cache) {
         let Some((part, source)) = self.in_flight.remove(&token) else {
             return;

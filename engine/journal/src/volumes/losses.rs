@@ -1,9 +1,9 @@
 //! A set of lost chapters (immutable files of history), such as those whose loss an operator has
 //! accepted.
 //!
-//! If only a chapter is lost, the files of its index volume still describe it. If those files are lost
-//! too, the whole volume is a *gap*. An ancestor of a gap has no files, so searches begin at its
-//! highest descendants that contain no gap.
+//! If only a chapter is lost, the files of its index volume still describe it. If those files are lost too, the whole
+//! volume is a *gap*. An ancestor of a gap has no files. Searches therefore begin at that ancestor's largest subtrees
+//! without a gap.
 
 use core::ops::Range;
 
@@ -116,8 +116,10 @@ impl Losses {
         covers(&self.gaps, &chapters) || !record.is_gap() && covers(&self.singles, &chapters)
     }
 
-    /// Adds a record. Returns false and changes nothing if it is malformed, reaches beyond the chapter
-    /// `end` or overlaps a record that it does not replace, or if the set is full.
+    /// Adds a record, and returns whether it was added.
+    ///
+    /// It changes nothing if the set is full, or if the record is malformed, reaches beyond the chapter `end`, or
+    /// overlaps another record without replacing it.
     pub(crate) fn add(&mut self, mut record: LostRows, end: u64) -> bool {
         let (chapters, is_gap) = (record.chapters(), record.is_gap());
         let is_aligned = (chapters.start | chapters.end).is_multiple_of(CHILDREN as u64);

@@ -50,24 +50,24 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// A count of index volumes of height 1, and the checksum that the last chapter in them must have.
 pub(crate) type Seal = (u64, u128);
 
-/// What the maintenance tasks know about the state machine whose history they index.
+/// What the maintenance tasks know about the state machine (their *owner*), whose history they index.
 #[derive(Default)]
 struct View {
     shape: Option<Shape>,
     row_bits: u32,
-    /// The number of volumes of height 1 whose chapters are attached, and the number that lie within
-    /// old history.
+    /// The number of volumes of height 1 whose chapters are all attached. The next field is the number of such volumes
+    /// that lie within old history.
     attached: u64,
     horizon: u64,
     /// The ordinal and the chapters of the next volume to make, if they are mapped.
     next: Option<(u64, Vec<ChapterFile>)>,
-    /// The newest built volume that the owner can verify, and the checksum that the volume's last
-    /// chapter must have.
+    /// The newest built volume that the state machine can verify, and the checksum that the volume's last chapter must
+    /// have.
     seal: Seal,
     losses: Arc<Losses>,
 }
 
-/// Everything that the tasks share with each other and with their owner.
+/// Everything that the tasks share with each other and with the state machine that owns them.
 #[derive(Default)]
 struct State {
     conditions: Conditions,
@@ -84,8 +84,8 @@ struct State {
     /// The accepted losses, as of the time when the roots were read.
     losses: Arc<Losses>,
     flaws: Flaws,
-    /// The number of volumes of height 1 whose chapters were checked for in the object store since
-    /// this replica started.
+    /// The number of volumes of height 1 for which this replica has checked, since it started, that the object store
+    /// has their chapters.
     confirmed: u64,
     /// The ordinal after the last volume that was fetched early: its table of fields was fetched while a snapshot
     /// still listed its chapters.
@@ -311,7 +311,7 @@ impl VolumeMaintenance {
         commands.extend(requests.map(|(token, (file, command))| (token, file, command)));
     }
 
-    /// Exchanges updates between the owner and the tasks, and returns the version of their state.
+    /// Exchanges updates between the state machine and the tasks, and returns the version counter of the tasks' state.
     fn show(
         &mut self,
         chapters: &dyn Attached,
@@ -366,8 +366,8 @@ impl VolumeMaintenance {
         }
     }
 
-    /// Returns the state of the search for lost rows, and those that it has found. The search begins
-    /// again if its result is old.
+    /// Returns the state of the search for lost rows, and the lost rows that it has found. The search restarts if its
+    /// result is stale.
     pub(crate) fn found_losses(&self) -> (LossReport, Losses) {
         let state = &mut *self.tasks.state.lock();
         state.flaws.refresh(state.conditions.now);

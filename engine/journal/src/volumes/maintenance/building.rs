@@ -19,8 +19,8 @@ use crate::volumes::names::{self, CHILD_BITS, CHILDREN, HEIGHTS, Table, Volume};
 use crate::volumes::pages::{Check, PAGE_BYTES};
 use crate::volumes::table::{self, Layout, SLOTS};
 
-/// The nanoseconds for which a starting replica waits for the log to replay an operator's acceptance of
-/// lost rows.
+/// The nanoseconds that a starting replica waits for log replay to reach the entry in which an operator accepted a
+/// loss.
 const REPLAY_NS: u64 = 30_000_000_000;
 
 impl State {
@@ -89,8 +89,8 @@ impl Tasks {
         Err(Restart::NewRoots)
     }
 
-    /// Marks volumes as verified, up to the newest one whose last chapter's checksum the owner can
-    /// confirm.
+    /// Marks volumes as verified, up to the newest volume for which the state machine can confirm the checksum of the
+    /// last chapter.
     pub(super) async fn verify_seals(&self) -> Result<Infallible, Restart> {
         loop {
             let is_new =
@@ -139,8 +139,8 @@ impl Tasks {
         }
     }
 
-    /// Counts a volume as built if it is or covers a lost volume, and so has no files. Returns whether
-    /// that was so.
+    /// If a volume is lost or covers a lost volume, it has no files. This function then counts the volume as built, and
+    /// returns true.
     async fn skip_gap(&self, volume: Volume) -> bool {
         let has_gap = self.look(|state| state.has_gap(volume));
         if has_gap {
@@ -157,8 +157,8 @@ impl Tasks {
         }
     }
 
-    /// Returns whether a source has the head of a volume, or, if it covers a lost volume, the heads
-    /// of its intact parts.
+    /// Returns whether a source has a volume's head file. For a volume that covers a lost volume, it checks the heads
+    /// of the intact subtrees instead.
     async fn has_heads(&self, source: Source, volume: Volume) -> bool {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             if self.head_from(source, remains, None).await.is_err() {
@@ -318,7 +318,7 @@ impl Tasks {
         }
     }
 
-    /// Makes the volumes whose children have this height.
+    /// Builds the parent volumes of the volumes of this height.
     pub(super) async fn merge(&self, height: usize) -> Result<Infallible, Restart> {
         loop {
             let next = |state: &mut State| {
@@ -348,8 +348,8 @@ impl Tasks {
         }
     }
 
-    /// Drops the id tables of a volume's children from the cache. With the parent's table in place,
-    /// they are read only for ids that exist.
+    /// Drops the id tables of a volume's children from the cache. Once the parent's table exists, the children's tables
+    /// are read only for ids that exist.
     async fn forget_ids(&self, volume: Volume, children: &[Summary]) {
         for (at, child) in children.iter().enumerate() {
             for piece in 0..child.layout(Table::Ids).pieces() {
@@ -493,7 +493,7 @@ impl Tasks {
         Ok(runs)
     }
 
-    /// Makes the files of a volume again, after no source had an intact copy of one of them. If `seal` is given,
+    /// Rebuilds a volume's files, after one of them was found to have no intact copy in any source. If `seal` is given,
     /// nothing is written unless the volume's last chapter has that checksum.
     pub(super) async fn rebuild(
         &self,
@@ -547,7 +547,7 @@ impl Tasks {
         }
     }
 
-    /// Returns a volume's head, and makes the volume again if no source has it.
+    /// Returns a volume's head. If no source has the head, it rebuilds the volume.
     pub(super) async fn head_or_rebuild(
         &self,
         volume: Volume,

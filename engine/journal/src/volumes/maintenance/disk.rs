@@ -24,7 +24,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// The thoroughness with which a file on the disk is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Depth {
-    /// One page proves that the file is the right one.
+    /// Only one page is read, which proves that the file is the right one.
     Identity,
     Content,
 }
@@ -62,8 +62,10 @@ impl State {
         (!waits).then_some(volume)
     }
 
-    /// Returns the next volume whose chapters a snapshot still lists, and whose table of fields may be
-    /// missing from the disk. If the disk has a limit, tables that the object store has are not fetched.
+    /// Returns the next volume that meets two conditions: a snapshot still lists its chapters, and the disk may lack
+    /// its table of fields.
+    ///
+    /// If the disk has a limit, tables that the object store has are not fetched.
     pub(super) fn unfetched_held(&self) -> Option<Volume> {
         let progress = self.progress?;
         let mut first = self.held_fetched.max(progress.kept(Part::Rows, 1).end);
@@ -81,7 +83,7 @@ impl State {
         kept.contains(&volume.ordinal) && !self.has_gap(volume)
     }
 
-    /// Moves the scrub to the next volume of which the disk has a part, and returns that volume.
+    /// Advances the scrub to the next volume that has a part on the disk, and returns that volume.
     fn next_scrubbed(&mut self) -> Option<Volume> {
         let progress = self.progress();
         let [mut height, mut ordinal] = progress.scrub;
@@ -171,17 +173,18 @@ impl Tasks {
         (self.read(Source::Disk, file, 0, 1).await).is_err_and(Lack::is_final)
     }
 
-    /// Marks this part of the volumes from `volume` on as evicted, at most up to `end_max`, because only the
-    /// object store has it. Another replica built these volumes, or they were evicted after the progress
-    /// was last saved.
+    /// Marks this part as evicted in the volumes from `volume` up to at most `end_max`, because only the object store
+    /// has those files.
+    ///
+    /// Another replica built these volumes, or they were evicted after the progress was last saved.
     async fn skip(&self, volume: Volume, part: Part, end_max: u64) -> Result<(), Lack> {
         let (height, at) = (volume.height, part as usize);
         while let Some(ordinal) = self.look(|state| state.progress().kept(part, height).next()) {
             self.evict_part(Volume::new(height, ordinal), part).await?;
         }
         self.remove(&self.own_head(volume).await?, part).await?;
-        // Crashes and snapshots can leave files anywhere in the range. Stop at the first of them,
-        // because a file that is marked as evicted is never removed.
+        // Crashes and snapshots can leave files anywhere in the range. Stop at the first such file, because a file that
+        // is marked as evicted is never removed.
         let mut end = volume.ordinal + 1;
         while let next = Volume::new(height, end)
             && end < end_max
@@ -257,8 +260,8 @@ impl Tasks {
         read.is_ok_and(|bytes| check.passes(file, page, &bytes))
     }
 
-    /// Fetches the heads and id tables of the volumes that became top-level because a sibling was lost.
-    /// If the object store fails later, the replica needs them to tell which rows are gone.
+    /// Fetches the heads and id tables of the volumes that became top-level because a sibling was lost. If the object
+    /// store fails later, the replica needs those files to determine which rows are lost.
     pub(super) async fn fetch_roots(&self) -> Result<Infallible, Restart> {
         let roots = self.look(|state| state.roots.clone());
         for root in roots {
@@ -296,9 +299,11 @@ impl Tasks {
             .map(drop)
     }
 
-    /// Fetches the tables of fields of volumes that another replica has built, while a snapshot still lists
-    /// their chapters. A peer's snapshot brings only the chapters. [`Self::fill`] waits for the next
-    /// snapshot, which never comes if writes wait for such a table.
+    /// Fetches the tables of fields for volumes that another replica has built, while a snapshot still lists those
+    /// volumes' chapters.
+    ///
+    /// A snapshot from a peer brings only the chapters. [`Self::fill`] would fetch the tables only after the next
+    /// snapshot, and that snapshot never comes if writes are waiting for such a table.
     pub(super) async fn fetch_held_fields(&self) -> Result<Infallible, Restart> {
         self.change(|state| state.held_fetched = 0);
         loop {
@@ -324,7 +329,7 @@ impl Tasks {
         Ok(head)
     }
 
-    /// Verifies the volumes on the disk in turn, and first any in which a reader has found damage.
+    /// Verifies the volumes on the disk in turn. A volume in which a reader has found damage goes first.
     pub(super) async fn scrub(&self) -> Result<Infallible, Restart> {
         let mut due = 0;
         loop {

@@ -1,12 +1,11 @@
-//! Evicts files of old history from the disk while it is above its limit, provided that the object
-//! store has them.
+//! Evicts files of old history from the disk while disk use is above its limit, provided that the object store has
+//! those files.
 //!
 //! - A file is removed directly after its copy in the store was read and verified.
-//! - No chapter is removed while there is any doubt about the store, or while a snapshot needs it.
+//! - No chapter is removed while the store is suspected to have lost a file, or while a snapshot needs the chapter.
 //! - The index files of a volume with a lost chapter stay, because they cannot be made again.
-//! - The id table of a top-level volume stays, so that new payments never wait for the store. That
-//!   holds after a crash too, because files stay until the saved progress names the volume that
-//!   replaces them.
+//! - The id table of a top-level volume stays, so that checking the id of a new payment never waits for the store. That
+//!   holds after a crash too, because a volume's files stay until the saved progress lists the volume's parent.
 
 use core::convert::Infallible;
 use std::sync::Arc;
@@ -27,8 +26,7 @@ fn trusts_store() -> bool {
 }
 
 impl State {
-    /// Returns the number of index volumes of this height from which this part of their files may
-    /// be evicted.
+    /// Returns how many index volumes of this height may have this part of their files evicted.
     pub(super) fn removable(&self, height: usize, part: Part) -> u64 {
         let stored = match is_planted(Mutant::EvictsUnstored) {
             true => self.progress.unwrap_or_default().built,
@@ -43,7 +41,7 @@ impl State {
         (doubts || self.confirmed < evicted) && !trusts_store()
     }
 
-    /// Returns the oldest volume that has files to evict now, and which part of its files they are.
+    /// Returns the oldest volume that has files to evict now, and the part to which those files belong.
     fn surplus(&mut self) -> Option<(Volume, Part)> {
         let progress = *self.progress();
         let most = (self.conditions.disk_bytes_max).filter(|_| self.is_bounded())?;
@@ -59,8 +57,8 @@ impl State {
         firsts.min_by_key(|(volume, _)| volume.chapters().end)
     }
 
-    /// Returns whether this is the id table of a top-level volume, which new payments need. The
-    /// volume counts alone would allow its eviction if its parent covers a lost volume.
+    /// Returns whether this is the id table of a top-level volume, which new payments need. If the volume's parent
+    /// covers a lost volume, the counts of volumes alone would wrongly allow evicting the table.
     fn is_ids_of_root(&self, volume: Volume, part: Part) -> bool {
         part == Part::Ids && self.roots.iter().any(|root| root.volume == volume)
     }
@@ -159,7 +157,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Evicts a volume's files again, if possible, when they were rebuilt after their eviction.
+    /// Evicts a volume's files again, if they were rebuilt after their eviction and can be removed.
     pub(super) async fn remove_strays(&self, head: &Arc<Head>) {
         for part in Part::ALL {
             if self.look(|state| state.is_evicted(head.volume, part)) {

@@ -29,7 +29,7 @@ impl Lack {
         matches!(self, Self::Lost(_))
     }
 
-    /// Returns the reason why neither of two sources provided a file.
+    /// Combines the failures of two sources into one reason.
     pub(super) const fn or(self, other: Self) -> Self {
         if self.is_final() { other } else { self }
     }
@@ -113,8 +113,8 @@ impl Tasks {
         size.ok_or(Lack::Lost(file))
     }
 
-    /// Notes that a source has not provided a file, and returns the combined reason why all sources so
-    /// far have failed.
+    /// Records that a source did not provide a file. Returns the combined reason for the failures of all sources so
+    /// far.
     fn failed(&self, source: Source, file: u64, [so_far, own]: [Lack; 2]) -> Lack {
         if source == Source::Store && own.is_final() {
             self.change(|state| state.suspect_if_stored(file));

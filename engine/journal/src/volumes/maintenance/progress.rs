@@ -23,16 +23,15 @@ pub(super) enum Part {
     /// The table of fields and, at height 1, the chapters. They may be evicted once the object store
     /// has them.
     Rows = 0,
-    /// The head file and the table of ids. They are needed to check new payments' ids until the
-    /// volume's parent is in the object store.
+    /// The head file and the table of ids. They stay on the disk until the object store has the volume's parent,
+    /// because the ids of new payments are checked against them.
     Ids = 1,
 }
 
 impl Part {
     pub(super) const ALL: [Self; 2] = [Self::Rows, Self::Ids];
 
-    /// Returns the number of volumes of this height from which this part may be evicted, given that
-    /// the volumes in `others` exist.
+    /// Returns how many volumes of this height may have this part evicted, given that the volumes in `others` exist.
     pub(super) const fn superseded(self, others: &Counts, height: usize) -> u64 {
         match self {
             Self::Rows => others[height],
@@ -49,7 +48,7 @@ impl Part {
 pub(super) struct Progress {
     /// The volumes that exist, on this disk or elsewhere.
     pub(super) built: Counts,
-    /// For each part, the volumes that were evicted, and those that are or were on this disk.
+    /// For each part, the volumes that were evicted. The next field has the volumes that are or were on this disk.
     pub(super) evicted: [Counts; 2],
     pub(super) filled: [Counts; 2],
     /// The number of volumes of height 1 when this replica last took over volumes that were built
@@ -63,8 +62,8 @@ pub(super) struct Progress {
     pub(super) store_scrub: u64,
     /// The number of chapters whose loss an operator had accepted when this record was saved.
     pub(super) lost_chapters: u64,
-    /// The ordinal after the last volume of height 1 that a start found evicted although the record
-    /// did not say so, or 0.
+    /// At startup, the replica may find volumes of height 1 that were evicted without being recorded. This is the
+    /// ordinal after the last such volume, or 0.
     pub(super) found_missing: u64,
 }
 
@@ -134,8 +133,8 @@ impl Tasks {
         let missing = self.find_unsaved_evictions(&progress).await;
         if missing > progress.found_missing {
             progress.found_missing = missing;
-            // Save before any of these volumes is fetched back. After another crash, the search would
-            // stop at the first one that is back, and overlook the rest.
+            // Save before any of these volumes is fetched back. Otherwise, after another crash, the search would stop
+            // at the first volume that is back, and overlook the rest.
             self.write_progress(progress).await;
         }
         self.change(|state| state.progress = Some(progress));

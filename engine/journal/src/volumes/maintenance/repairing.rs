@@ -48,9 +48,10 @@ enum Finding {
     Unreachable,
     /// The object store lacks the file, and uploading it failed or is not allowed.
     Unrepaired,
-    /// No source has the file with this number. It is the examined file, or one that is needed to
-    /// rebuild it. The lost rows are `None` for the table of a volume above height 1, because the rows
-    /// belong to a lower volume.
+    /// No source has the file with this number. It is the examined file, or one that is needed to rebuild it.
+    ///
+    /// The lost rows are `None` if the file is a table of a volume above height 1, because lost rows are reported for a
+    /// lower volume.
     Lost(u64, Option<LostRows>),
 }
 
@@ -117,7 +118,7 @@ impl Flaws {
         &self.losses
     }
 
-    /// Returns the lowest number of a file that no source has, which is a chapter if one is lost.
+    /// Returns the lowest number among the files that no source has. If any chapter is lost, that file is a chapter.
     pub(super) fn lost_file(&self) -> Option<u64> {
         let lost = self.files.values().filter_map(|flaw| match flaw.finding {
             Finding::Lost(file, _) => Some(file),
@@ -282,7 +283,7 @@ impl Tasks {
         Finding::Lost(file, Some(LostRows::of_volume(volume, summary, before)))
     }
 
-    /// Returns a file of a volume from any source, or the rows that are lost with it.
+    /// Returns a file of a volume from any source. If no source has the file, the error says which rows are lost.
     async fn content(
         &self,
         head: &Arc<Head>,

@@ -1,11 +1,11 @@
-//! The scrub of the object store, which looks for lost chapters (immutable files of history) and index
-//! volumes, and leaves them to [`super::repairing`].
+//! The scrub of the object store. It looks for lost chapters (immutable files of history) and index volumes, and passes
+//! them to [`super::repairing`].
 //!
 //! - A listing finds missing chapters at the cost of one request for a thousand of them. A replica
 //!   lists all chapters after its start, and again in each scrub period.
-//! - A listing shows neither that a chapter is whole, nor that it can be decrypted. So the last
-//!   page of some chapters is read after a start, and that of every chapter while the cluster moves
-//!   to another store.
+//! - A listing shows neither that a chapter is whole, nor that it can be decrypted. So at startup a replica reads the
+//!   last page of a sample of chapters. While the cluster moves to another store, it reads the last page of every
+//!   chapter.
 //! - Only reading finds damaged files and missing indexes, so the volumes are also read in turn, at
 //!   a bounded rate.
 //! - Once a row is found to be lost, a *census* looks for every chapter, so that the operator learns
@@ -23,7 +23,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::volumes::losses::Losses;
 use crate::volumes::names::{CHILD_BITS, HEIGHTS, Volume};
 
-/// The maximum number of listings in one scrub period, and also of files that are read in it.
+/// The maximum number of listings in one scrub period. The same limit applies to the files that are read in a period.
 const REQUESTS_PER_PERIOD: u64 = 360;
 
 /// The number of chapters whose last page is read at startup. They are spread over the whole history.
