@@ -26,14 +26,15 @@ fn sample() -> (Vec<u8>, Vec<u8>) {
     (snapshot, chapter)
 }
 
-/// Overwrites one byte for every three of the input, which give its offset and its value.
+/// Applies the input as patches to `bytes`. Each three bytes of input give the offset and the new value of one byte.
 fn patch(bytes: &mut [u8], input: &[u8]) {
     for [low, high, value] in input.as_chunks().0 {
         bytes[usize::from(u16::from_le_bytes([*low, *high])) % bytes.len()] = *value;
     }
 }
 
-/// Restores a journal and, if that succeeds, checks that its reads are consistent. Returns whether it has.
+/// Restores a journal and, if that succeeds, checks that its reads are consistent. Returns whether the restore
+/// succeeded.
 fn restore_and_read(snapshot: &[u8], chapter: Vec<u8>) -> bool {
     let mut journal = empty();
     journal.begin_restore();

@@ -9,7 +9,8 @@ use crate::replica::{Refused, Replica};
 
 const ORDERS: [Order; 2] = [Order::OldestFirst, Order::NewestFirst];
 
-/// Returns a key that is frequent or rare, and may be empty or longer than one byte can count.
+/// Returns a random key. Some keys are frequent and some are rare. A key may be empty, or so long that its length needs
+/// more than one byte.
 fn key(random: &mut ChaCha8Rng) -> Vec<u8> {
     match random.next_u32() % 2_000 {
         0..400 => Vec::new(),

@@ -1,5 +1,5 @@
-//! A journal together with the disk, the store and the log that its shard would have, and a list of the
-//! same records with which its answers are compared.
+//! A test replica: a journal with the disk, the store and the log that its shard would have. A plain list of the same
+//! records serves as the model against which the journal's answers are checked.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -67,8 +67,8 @@ impl Replica {
         }
     }
 
-    /// Returns a replica with chapters of 16 records, whose old history has settled. Each record has the keys
-    /// "all" and its own position.
+    /// Returns a replica with chapters of 16 records, after its background work on old history has finished. Each
+    /// record has the keys "all" and its own position.
     pub(crate) fn with_chapters(chapters: u64, disk: Option<u64>) -> Self {
         let mut replica = Self::new(ChapterSize::new(16, 1 << 20).unwrap(), disk);
         for position in 0..chapters * 16 {
@@ -185,7 +185,8 @@ impl Replica {
         self.commands.clear();
     }
 
-    /// Runs a query as a shard does. The query takes a failed read for an empty one, which must do no harm.
+    /// Runs a query as a shard does. The query treats a failed read as an empty result, and that must not lead to a
+    /// wrong answer.
     pub(crate) fn query(
         &mut self,
         read: impl for<'a> Fn(&Reading<'a>) -> Result<Vec<Record<'a>>, Unavailable>,
@@ -206,7 +207,7 @@ impl Replica {
         panic!("the query does not end");
     }
 
-    /// Checks a read against the list, and returns the number of its records.
+    /// Checks the result of a read against the plain list of records, and returns the number of records read.
     #[track_caller]
     pub(crate) fn compare(
         &mut self,

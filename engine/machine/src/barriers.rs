@@ -1,10 +1,10 @@
-//! The requests with which a backup writes a barrier to a group's log and learns whether the group has
-//! changed, and the bookkeeping behind their replies.
+//! The requests with which a backup writes a barrier to a group's log, and learns whether the group has changed. This
+//! file also has the state from which a group answers them.
 //!
-//! A *barrier* is a log entry up to which the group's leader uploads its log at once. It also
+//! A *barrier* is a log entry that makes the group's leader upload its log immediately, up to that entry. It also
 //! advances the group's clock, so that every later entry begins after the barrier's time.
 //!
-//! The record of barriers is in no snapshot or digest, and no reply to another write depends on it.
+//! The record of barriers is not part of snapshots or digests, and does not affect the replies to other writes.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -20,8 +20,8 @@ pub const MARK_MOMENT: u8 = 224;
 /// The read that returns a group's [`Marks`]. It has no body.
 pub const GET_MARKS: u8 = 225;
 
-/// The bytes that follow the body of these requests, unless they go to the built-in ledger. Any other state
-/// machine may thus use the three numbers for operations of its own.
+/// The bytes that follow the body of these requests, unless they go to the built-in ledger. The suffix lets any other
+/// state machine use the same three operation numbers for its own purposes.
 pub const SUFFIX: &[u8; 16] = b"quorate:barriers";
 
 /// The reply to [`MARK_MOMENT`].
@@ -43,12 +43,12 @@ pub struct Marked {
 #[repr(C)]
 #[non_exhaustive]
 pub struct Marks {
-    /// The index of the newest barrier, or 0 if the replica knows none. It then cannot tell whether
+    /// The index of the newest barrier, or 0 if the replica knows none. In that case the replica cannot tell whether
     /// the state has changed.
     pub marked_at: U64,
     /// The index of the newest barrier that requested a snapshot, or 0.
     pub snapshot_at: U64,
-    /// An index after which no entry but a barrier has changed the state.
+    /// After this index, only barriers have changed the state.
     pub changed_at: U64,
     /// The first timestamp of the first change after the newest barrier, if there is such a change.
     /// It is 0 if that change took no timestamp.

@@ -8,10 +8,10 @@
 //! ```
 //!
 //! - All numbers are little-endian.
-//! - The commands are executed in order, until the reply may have no room for another one. The client
-//!   sends the rest again.
-//! - A request with the operation [`BATCH`] that does not begin with the magic number is no batch, so
-//!   a state machine may use that operation too.
+//! - The commands are executed in order. Execution stops once the batch's reply might have no room for another
+//!   command's reply. The client then sends the remaining commands again.
+//! - A request with the operation [`BATCH`] that does not begin with the magic number is not a batch, so a state
+//!   machine may use that operation too.
 
 use std::ops::Range;
 
@@ -24,14 +24,15 @@ pub const COMMAND_BYTES_MAX: usize = 512 << 10;
 /// The maximum size in bytes of one command's reply.
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// The most bytes of commands in one batch. A request has 1 MiB, of which the rest is for the batch's head and the
-/// caller's name.
+/// The most bytes of commands in one batch. A request may have 1 MiB, and the remainder is reserved for the batch's
+/// head and the caller's name.
 const BATCH_BYTES_MAX: usize = 1_020 << 10;
 const MAGIC: &[u8; 8] = b"\xffQBATCH\x01";
 const LENGTH_BYTES: usize = size_of::<u32>();
 const COMMAND_HEAD_BYTES: usize = 1 + LENGTH_BYTES;
 const TOO_LONG: u32 = u32::MAX;
-/// No further command is executed once a batch's reply is longer than this, so a session can keep it.
+/// Once a batch's reply is longer than this, no further command is executed. The reply thus stays small enough for a
+/// session to cache.
 const FULL_BYTES: usize = KEPT_BYTES_MAX - size_of::<Verdict>() - LENGTH_BYTES - REPLY_BYTES_MAX;
 
 /// A list of commands in the encoding of a batch.
@@ -88,8 +89,8 @@ impl Commands {
         (command[0], &command[COMMAND_HEAD_BYTES..])
     }
 
-    /// Returns how many commands from the index `first` on fit into one batch. That is none if the first
-    /// is longer than [`COMMAND_BYTES_MAX`].
+    /// Returns how many commands from the index `first` on fit into one batch. The result is 0 if the first command is
+    /// longer than [`COMMAND_BYTES_MAX`].
     #[must_use]
     pub fn fitting(&self, first: usize) -> usize {
         let limit = self.start(first) + BATCH_BYTES_MAX;
@@ -164,7 +165,7 @@ pub(crate) const fn has_room(reply_bytes: usize) -> bool {
     reply_bytes <= FULL_BYTES
 }
 
-/// Appends one command's reply to that of its batch.
+/// Appends one command's reply to the reply of its batch.
 #[inline]
 pub(crate) fn append_reply(all: &mut Vec<u8>, one: &[u8]) {
     if one.len() > REPLY_BYTES_MAX {
@@ -174,8 +175,8 @@ pub(crate) fn append_reply(all: &mut Vec<u8>, one: &[u8]) {
     all.extend_from_slice(one);
 }
 
-/// Returns the position of each executed command's reply in that of a batch. A reply that was too long has
-/// none. Returns `None` if the bytes are malformed.
+/// Returns the position of each executed command's reply within a batch's reply. A reply that was too long has no
+/// position. Returns `None` if the bytes are malformed.
 #[must_use]
 pub fn replies(reply: &[u8]) -> Option<Vec<Option<Range<usize>>>> {
     let (mut all, mut at) = (Vec::new(), 0);

@@ -14,8 +14,8 @@ use std::fmt;
 
 use crate::state_machine::StateMachine;
 
-/// The operation of a request that names its caller. No client may send it, and no state machine that
-/// requests names may use the number for anything else.
+/// The operation of a request that carries its caller's name. No client may send this operation. A state machine that
+/// requests caller names must not use the number for anything else.
 pub const NAMED: u8 = 245;
 
 /// The name of whoever has sent a request, such as `client/cards`, `peering` or `local`.
@@ -63,7 +63,9 @@ impl Caller {
         Some(Self { bytes, length })
     }
 
-    /// Turns a name without a role into that of a client (`client/NAME`), unless it is one of the constants.
+    /// Prefixes a name that has no role with the client role (`client/NAME`), unless the name is one of this type's
+    /// constants.
+    ///
     /// The rules restrict only clients, so a name without a role would otherwise have every right.
     #[must_use]
     pub const fn with_role(self) -> Self {
@@ -75,8 +77,8 @@ impl Caller {
         if at < name.len() || matches!(self, Self::LOCAL | Self::RESOLVER | Self::PEERING) {
             return self;
         }
-        // No certificate has a name that is too long for the prefix. Such a name is dropped, which leaves a
-        // client without rights.
+        // Every name from a certificate fits together with the prefix. A longer name is dropped, which leaves a client
+        // without rights.
         let kept = if CLIENT.len() + at <= Self::BYTES_MAX {
             at
         } else {
@@ -104,21 +106,22 @@ impl Caller {
         *self == Self::LOCAL || self.bytes.starts_with(b"client/")
     }
 
-    /// Returns the payload of the [`NAMED`] request in which this caller sends an operation.
+    /// Wraps an operation and its payload with this caller's name, and returns the payload of the resulting [`NAMED`]
+    /// request.
     #[must_use]
     pub fn name(&self, operation: u8, payload: &[u8]) -> Vec<u8> {
         [payload, self.as_str().as_bytes(), &[self.length, operation]].concat()
     }
 }
 
-/// Returns whether a request does not name its caller, although the state machine now requires that.
+/// Returns whether a request lacks its caller's name, although the state machine now requires the name.
 #[inline]
 pub fn is_missing(machine: &dyn StateMachine, operation: u8) -> bool {
     operation != NAMED && machine.hooks().admitting.needs_caller(operation)
 }
 
-/// Returns a request's caller if it names one, and its own operation and payload. A malformed
-/// request keeps the operation [`NAMED`], which no state machine knows.
+/// Unwraps a request. Returns its caller, if it names one, and its original operation and payload. A malformed request
+/// keeps the operation [`NAMED`], which no state machine knows.
 #[inline]
 #[must_use]
 pub fn split(operation: u8, payload: &[u8]) -> (Option<Caller>, u8, &[u8]) {

@@ -1,4 +1,4 @@
-//! Forwards the methods of a state machine to the one that it wraps.
+//! Forwards the methods of a wrapper to the state machine that it wraps.
 
 use crate::hooks::{Hooks, Upkeep};
 use crate::ids::Index;

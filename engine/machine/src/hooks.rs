@@ -6,8 +6,8 @@
 //! fn hooks(&self) -> Hooks<'_> { Hooks { schedule: self, ..Hooks::NONE } }
 //! ```
 //!
-//! A wrapper returns the inner state machine's hooks. To change some methods of a trait, it implements
-//! these and `wrapped`, to which the defaults of the others forward.
+//! A wrapper returns the inner state machine's hooks. To override some methods of a trait, the wrapper implements those
+//! methods and `wrapped`. By default, the other methods forward to the hooks that `wrapped` returns.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::state_machine::{
 /// The hooks that only read a state machine.
 #[derive(Clone, Copy)]
 pub struct Hooks<'a> {
-    /// Decides what a request may do, by who has sent it.
+    /// Decides what a request may do, depending on its sender.
     pub admitting: &'a dyn Admitting,
     /// Makes requests wait for capacity or for unfinished work.
     pub waiting: &'a dyn Waiting,
@@ -77,7 +77,7 @@ pub trait Admitting {
         None
     }
 
-    /// Decides in place of [`StateMachine::admit`], if the client's session matters.
+    /// Replaces [`StateMachine::admit`] for requests whose admission depends on the client's session.
     fn admit_for(
         &self,
         requester: Asker,
@@ -87,23 +87,22 @@ pub trait Admitting {
         self.wrapped()?.admit_for(requester, operation, payload)
     }
 
-    /// Returns true if the state machine executes no repeated write twice, so that the node need not put
-    /// [sessions](crate::sessions) around it.
+    /// Returns true if the state machine deduplicates retried writes itself, so that the node need not wrap it in
+    /// [sessions](crate::sessions).
     fn recognises_repetitions(&self) -> bool {
         self.wrapped().is_some_and(|it| it.recognises_repetitions())
     }
 
-    /// Returns the number of the session that is offered to a client which asks for one.
+    /// Returns the session number to offer to a client that asks for a session.
     fn next_session(&self, client: u128) -> Option<u32> {
         self.wrapped()?.next_session(client)
     }
 
-    /// Returns an operation and a payload that replace those of a request, so that it cannot use a
-    /// session or a timestamp in a way that would affect other senders. `None` keeps the request as it
-    /// is.
+    /// Rewrites a request so that its use of a session or a timestamp cannot affect other senders. Returns the new
+    /// operation and payload. `None` keeps the request as it is.
     ///
-    /// It is called before [`StateMachine::admit`] for the requests of clients and auditors with
-    /// certificates. An auditor's write is refused unless this method replaces it.
+    /// This method is called before [`StateMachine::admit`] for the requests of clients and auditors with certificates.
+    /// An auditor's write is refused unless this method replaces it.
     fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
         self.wrapped()?.confine(sender, operation, payload)
     }
@@ -126,8 +125,10 @@ pub trait Admitting {
         self.wrapped().is_some_and(|it| it.needs_caller(operation))
     }
 
-    /// Estimates what [`Upkeep::take_sites`] would return if this request were applied now. While fewer sites
-    /// are alive, the leader defers the request instead of executing it without a reply.
+    /// Estimates what [`Upkeep::take_sites`] would return if this request were applied now.
+    ///
+    /// While fewer sites than that are alive, the leader defers the request, because it could execute the request but
+    /// not reply.
     fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
         (self.wrapped()).map_or(0, |it| it.expected_sites(operation, payload))
     }
@@ -240,18 +241,18 @@ pub trait Secrets {
         None
     }
 
-    /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted, or depends
-    /// on what only the leader knows. It has the same length.
+    /// Returns the payload to store in the log for an admitted write, if part of the payload must be encrypted or
+    /// depends on what only the leader knows. The new payload has the same length as the original.
     ///
-    /// The shard asks only for entries from format level 7 on. It uses the result only after the state has applied
-    /// all entries of earlier terms and levels, and those from before the secret was renewed. This replica has
-    /// therefore encrypted every entry that is still unapplied.
+    /// The shard calls this only for entries from format level 7 on. It uses the result only after the state has
+    /// applied all entries of earlier terms and levels, and all entries from before the last renewal of the secret. So
+    /// every entry that is still unapplied was encrypted by this replica.
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         self.wrapped()?.encrypt(operation, payload)
     }
 
-    /// Returns true if the state will never execute this request, because it has executed it or a later one of the
-    /// same requester. The log then needs no keys for it.
+    /// Returns true if the state has already executed this request, or a later request of the same requester. The
+    /// request will not be executed again, so its log entry needs no keys.
     fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
         (self.wrapped()).is_some_and(|it| it.has_executed(requester, operation, payload))
     }
@@ -283,14 +284,14 @@ pub trait Health {
         self.wrapped().map_or(0, |it| it.level())
     }
 
-    /// Returns whether any method has found the state in memory damaged. The node then sends no further
-    /// reply, and restarts from its snapshot and log. It must be as cheap as reading a counter.
+    /// Returns whether any method has found the state in memory damaged. The node then sends no further reply, and
+    /// restarts from its snapshot and log. The method must be as cheap as reading a counter.
     fn is_damaged(&self) -> bool {
         self.wrapped().is_some_and(|it| it.is_damaged())
     }
 
-    /// Returns why the state machine cannot go on, if a restart would not help. The node then sends no
-    /// further reply, and ends with this text. It must be as cheap as reading a counter.
+    /// Returns why the state machine cannot go on, if a restart would not help. The node then sends no further reply,
+    /// and exits with this message. The method must be as cheap as reading a counter.
     fn failure(&self) -> Option<&str> {
         self.wrapped()?.failure()
     }
@@ -361,8 +362,10 @@ pub trait Upkeep {
     }
 
     /// Is called with the events of a whole request before its batches are applied as separate commands, and with
-    /// `None` afterwards. The request was found not to need a wait, so the state machine must not let a later batch
-    /// of it wait either.
+    /// `None` afterwards.
+    ///
+    /// The request as a whole has been checked and need not wait. So the state machine must not make a later batch of
+    /// that request wait either.
     fn note_batches(&mut self, all: Option<Command<'_>>) {
         if let Some(it) = self.wrapped() {
             it.note_batches(all);
@@ -375,14 +378,16 @@ pub trait Upkeep {
         self.wrapped().map_or(0, |it| it.take_sites())
     }
 
-    /// Returns true if the entry just applied was not executed, because its group no longer knows whether it
-    /// is a repetition. It is called once after each entry.
+    /// Returns true if the entry just applied was not executed, because its group no longer knows whether the request
+    /// is a retry. It is called once after each entry.
     fn take_forgotten(&mut self) -> bool {
         self.wrapped().is_some_and(|it| it.take_forgotten())
     }
 
-    /// Verifies about `budget` further bytes of the state in memory that the digest does not read, and
-    /// subtracts them from `budget`. Returns true at the end of a pass, and then begins the next one.
+    /// Verifies about `budget` further bytes of the state in memory, and subtracts them from `budget`. It covers the
+    /// parts of the state that the digest does not read.
+    ///
+    /// Returns true at the end of a pass, and then begins the next one.
     fn scrub(&mut self, budget: &mut usize) -> bool {
         self.wrapped().is_none_or(|it| it.scrub(budget))
     }

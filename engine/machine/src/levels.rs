@@ -19,18 +19,17 @@ pub(crate) const CREDIT_LIMITS_LEVEL: u8 = 1;
 /// are written in parts.
 pub const LONG_BOOKS_LEVEL: u8 = 2;
 
-/// The first level at which each of `n` groups assigns only every `n`-th nanosecond (its lane).
+/// The first level at which each of `n` groups uses only every `n`-th nanosecond as a timestamp (the group's *lane*).
 pub const LANES_LEVEL: u8 = 3;
 
 /// The first level at which indexes above tier 0 are sparse.
 pub const SPARSE_LEVEL: u8 = 4;
 
-/// The first level at which cross-group transactions prepare their events without executing them
-/// (intents). From this level on, a retried event is also answered with what really happened to it,
-/// even after a restore.
+/// The first level at which cross-group transactions prepare their events without executing them (intents). From this
+/// level on, a retried event also gets its original outcome, even after a restore.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
-/// The first level at which a group accepts backup barriers, which are log entries up to which the log
-/// is uploaded at once.
+/// The first level at which a group accepts backup barriers, which are log entries that trigger an immediate upload of
+/// the log.
 pub const BACKUP_LEVEL: u8 = 5;
 /// The first level at which a ledger client's session is bound to the client's certificate.
 pub(crate) const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
@@ -45,9 +44,10 @@ pub const RULES_LEVEL: u8 = 5;
 /// to, and an operator can accept the loss of old rows.
 pub const ORIGINS_LEVEL: u8 = 6;
 
-/// The first level at which the confirmation of an upload names its object store, and a group records that an
-/// operator has settled another region's lost payments. A node that supports this level compares its replicas'
-/// digests, at whatever level they run.
+/// The first level at which an upload receipt names its object store. From this level on, a group also records that an
+/// operator has settled another region's lost payments.
+///
+/// A node that supports this level compares its replicas' digests, whichever level their groups run at.
 pub const DIGESTS_LEVEL: u8 = 7;
 
 /// The highest level that this version supports.
@@ -55,7 +55,8 @@ pub const LEVEL_MAX: u8 = 7;
 /// The lowest level at which a group runs. Entries of lower levels are only replayed.
 pub const LEVEL_MIN: u8 = 6;
 
-/// How a state machine executes the entries of a level. Only replay and codecs test these fields.
+/// The features of a level, which determine how a state machine executes that level's entries. Only replay and codecs
+/// test these fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     /// The level, which is at most [`LEVEL_MAX`].
@@ -75,9 +76,9 @@ pub struct Features {
     /// Cross-group transactions prepare their events without executing them (intents), and not as
     /// pending transfers (reservations).
     pub intents: bool,
-    /// A repeated event is answered with what really happened to it, also after an import or a restore.
+    /// A retried event gets its original outcome, even after an import or a restore.
     pub safe_retries: bool,
-    /// A group accepts backup barriers, which are log entries up to which the log is uploaded at once.
+    /// A group accepts backup barriers, which are log entries that trigger an immediate upload of the log.
     pub backup: bool,
     /// A ledger client's session is bound to the client's certificate.
     pub certified_sessions: bool,
@@ -100,7 +101,7 @@ pub struct Features {
     /// The group that decides a transaction can be asked last, and then executes its events without preparing them
     /// (the last-agent optimization).
     pub last_agent: bool,
-    /// A group does not validate a linked chain while an earlier chain of the same request may still be
+    /// A group does not validate a chain of linked events while an earlier chain of the same request may still be
     /// retried.
     pub ordered_restarts: bool,
     /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
@@ -111,9 +112,10 @@ pub struct Features {
     pub date_zones: bool,
     /// A transfer can be made conditional on a note, which is a write-once text in its group.
     pub note_conditions: bool,
-    /// A request can claim the ids of its transfers, so that they are used once in the whole cluster.
+    /// A request can claim (reserve) the ids of its transfers, so that each id is used only once in the whole cluster.
     pub unique_transfer_ids: bool,
-    /// No pending transfer expires within a request if that could make one of its later batches wait.
+    /// A pending transfer does not expire in the middle of a request if the expiry could make a later batch of that
+    /// request wait.
     pub steady_requests: bool,
     /// A group records that an operator has settled another region's lost payments by hand.
     pub settled_losses: bool,
@@ -123,8 +125,8 @@ pub struct Features {
     pub hashed_rows: bool,
     /// The object store has records of its damaged objects.
     pub loss_records: bool,
-    /// A split that waits for open transactions stops only new transactions, and only until an open
-    /// one stalls.
+    /// While a split waits for open transactions to end, it blocks only new transactions. It stops blocking them if an
+    /// open transaction stalls.
     pub draining_splits: bool,
     /// No two groups assign the same timestamp, however many groups there are.
     pub exclusive_lanes: bool,
@@ -133,9 +135,9 @@ pub struct Features {
     pub lean_splits: bool,
     /// A group records the replacements and erasures of attachments, for the stream of changes and for the backup.
     pub erasures: bool,
-    /// Log entries and intents have the attachments of accounts in encrypted form.
+    /// Log entries and intents (prepared events) store account attachments in encrypted form.
     pub encrypted_attachments: bool,
-    /// Any state machine executes the requests of a session once, and takes batches of commands.
+    /// Every state machine executes each request of a session only once, and accepts batches of commands.
     pub sessions_for_all: bool,
 }
 

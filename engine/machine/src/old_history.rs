@@ -1,8 +1,8 @@
 //! The interface through which a state machine keeps its old history outside of memory.
 //!
-//! *Old history* is the part of the state below the *horizon*, a boundary that is moved by a log entry.
-//! Applying an entry never reads old history. The leader looks up beforehand what a request may need,
-//! and proposes the result directly before the request, as entries of *prefetched rows*.
+//! *Old history* is the part of the state below the *horizon*, a boundary that is moved by a log entry. Applying an
+//! entry never reads old history. Instead, the leader looks up the old rows that a request may need. It proposes these
+//! *prefetched rows* as log entries directly before the request.
 //!
 //! The state machine performs no I/O. It gives file commands ([`FileOrder`]) to its owner, which
 //! executes them and returns the answers. A file is identified by a number. Numbers below
@@ -17,9 +17,10 @@ use crate::state_machine::{ChapterWork, QueryProgress};
 /// The lowest number of a file that is not a chapter.
 pub const INDEX_FILES: u64 = 1 << 63;
 
-/// The most bytes that one [`FileOrder::Read`] requests from a peer. A read from another source may
-/// be up to four times as long. No read crosses a file offset that is a multiple of its source's
-/// limit.
+/// The most bytes that one [`FileOrder::Read`] requests from a peer. A read from another source may be up to four times
+/// as long.
+///
+/// A read never crosses a file offset that is a multiple of the limit for its source.
 pub const PEER_READ_BYTES: usize = 256 << 10;
 
 /// A location from which a file can be read.
@@ -48,16 +49,18 @@ pub enum FileOrder {
         /// The length of the part.
         bytes: usize,
     },
-    /// Produces the file and makes it durable on the disk. The work of a group's commands runs on
-    /// another thread, in the order in which they were given.
+    /// Produces the file and makes it durable on the disk. A group's write commands run on another thread, in the order
+    /// in which they were issued.
     Write(Box<dyn ChapterWork>),
     /// Removes the file from the disk, unless the group's snapshot needs it.
     Remove,
     /// Stores the file with these consecutive pieces in the object store, and reads it back.
     Upload(Vec<Vec<u8>>),
-    /// Lists the chapters in the object store, from this file on. The answer consists of
-    /// little-endian u64s: the number of the file before which the listing ends, and then the numbers
-    /// of the files that the store has, in ascending order. It may lack recent uploads.
+    /// Lists the chapters in the object store, from this file on. The answer consists of little-endian u64s. The first
+    /// is the file number at which the listing ends (exclusive).
+    ///
+    /// The others are the numbers of the files that the store has, in ascending order. The listing may lack recent
+    /// uploads.
     List,
 }
 
@@ -90,7 +93,7 @@ pub enum FileError {
 /// The answer to a [`FileOrder`]. Only a read returns bytes.
 pub type FileAnswer = Result<Vec<u8>, FileError>;
 
-/// The settings and the state of a replica's node, which decide where its old history is kept.
+/// The settings and the state of a replica's node. They determine where the replica keeps its old history.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Conditions {
@@ -104,7 +107,8 @@ pub struct Conditions {
     pub has_previous_store: bool,
     /// True if this replica is the one that writes into the store.
     pub may_upload: bool,
-    /// The bytes of old history that may stay on the disk once the store has them.
+    /// The most bytes of old history that stay on the disk. Only files that the store has are evicted to meet this
+    /// limit.
     pub disk_bytes_max: Option<u64>,
     /// The rate at which old history on the disk is verified. The value 0 turns that off.
     pub scrub_bytes_per_second: u64,
@@ -162,8 +166,8 @@ impl Wait {
     }
 }
 
-/// The number of a replica's rows in memory, on the disk and in the store, and the counters of its
-/// reads since the process started.
+/// Where a replica's rows are: in memory, on the disk or in the store. The report also counts the replica's reads since
+/// the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
@@ -242,8 +246,8 @@ pub trait OldHistory: Any {
     /// moves the horizon or records the start of a new fork (timeline) of the history.
     fn due_horizon(&self) -> Option<(u8, Vec<u8>)>;
 
-    /// Shows a leader's state machine a command that is in the log but is not applied yet, so that
-    /// prefetches use the new horizon if the command moves it.
+    /// Tells a leader's state machine about a command that is in the log but is not applied yet. If the command moves
+    /// the horizon, prefetches then use the new horizon.
     fn expect(&mut self, operation: u8, payload: &[u8]);
 
     /// Returns why the read or the prefetch with this progress is unfinished.

@@ -3,15 +3,15 @@
 
 use crate::ids::Index;
 
-/// If a read's request number has this value in its upper half, its lower half is a version of the
-/// directory. The upper half is otherwise a session number, and no session has this one.
+/// If a read's request number has this value in its upper half, its lower half is a version of the directory. The upper
+/// half is otherwise a session number, and no session has this number.
 const VERSIONED: u64 = 0xFFFF_D1EC;
 
 /// The only operation by which a state machine may split its group.
 pub const SPLITTING_OPERATION: u8 = 244;
 
-/// The operations that must be served while a split is pending: the one that proposes it, the one that ends
-/// open transactions, and the split itself.
+/// The operations that must be served while a split is pending: the one that proposes the split, the one that ends open
+/// transactions, and the split itself.
 pub const OPERATIONS_OF_SPLIT: [u8; 3] = [222, 205, SPLITTING_OPERATION];
 
 /// The most groups that splits may add to a cluster.
@@ -35,12 +35,13 @@ pub trait Ownership {
         false
     }
 
-    /// Returns the new group that the entry at this index has split off, provided that the state
-    /// machine applied that entry and did not get its effect from a snapshot. The state after the entry
-    /// is the new group's first state.
+    /// Returns the new group that the entry at this index has split off. The state after that entry is the new group's
+    /// first state.
+    ///
+    /// The result is `None` if the state machine did not apply the entry itself, but got its effect from a snapshot.
     fn child_at(&self, index: Index) -> Option<u64>;
 
-    /// Returns the splits that this group knows, which include its own origin and those of its ancestors.
+    /// Returns the splits that this group knows. They include the splits that created the group and its ancestors.
     fn splits(&self) -> Vec<Split>;
 
     /// Returns the group from which this one was split off, if any.
@@ -72,8 +73,8 @@ pub const fn read_number(version: u32) -> u64 {
     VERSIONED << 32 | version as u64
 }
 
-/// Returns whether a read with this request number was routed by a version of the directory that
-/// differs from its group's. Its sender would then miss some keys, or get them from two groups.
+/// Returns whether a read with this request number was routed by a different directory version than the group's. The
+/// reader could then miss some keys, or get them from two groups.
 #[must_use]
 pub fn is_misrouted(number: u64, ownership: Option<&dyn Ownership>) -> bool {
     let version = ownership.map_or(0, Ownership::version);

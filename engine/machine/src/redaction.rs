@@ -3,7 +3,8 @@
 //! - A redaction overwrites keys with zeros, and changes no length.
 //! - Redacted entries and snapshots lead to the same replies to writes and to the same digests as the originals.
 //! - Redacting twice changes nothing more.
-//! - Old formats have data in clear. These can only be *blanked*, after which their entry can no longer be replayed.
+//! - Old formats store the data as plaintext. Such data can only be *blanked* (overwritten with zeros), after which the
+//!   entry can no longer be replayed.
 
 use std::ops::Range;
 
@@ -14,7 +15,7 @@ use crate::state_machine::{Command, RestoreError};
 pub struct KeyPlace {
     /// The id of the record whose data the key encrypts.
     pub owner: u128,
-    /// The position of the key in the unpacked payload. It is empty if the entry has the data in clear.
+    /// The position of the key in the unpacked payload. The range is empty if the entry stores the data as plaintext.
     pub bytes: Range<usize>,
     /// The entry's condition: it stores its data only if the owner's data has not changed after this time.
     pub version: u64,
@@ -23,7 +24,8 @@ pub struct KeyPlace {
 }
 
 impl KeyPlace {
-    /// Returns whether the entry has the data in clear, so that only blanking or removing the entry erases them.
+    /// Returns whether the entry stores the data as plaintext. The data can then be erased only by zeroing it or by
+    /// removing the entry.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.bytes.is_empty()
@@ -74,7 +76,7 @@ pub trait SnapshotRedaction {
     /// caught up after the last piece.
     ///
     /// # Errors
-    /// Fails if the snapshot is damaged, so that no damage gets a valid checksum.
+    /// Fails if the snapshot is damaged, so that damaged bytes never get a new, valid checksum.
     fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), RestoreError>;
 
     /// Returns whether the output differs from the input.

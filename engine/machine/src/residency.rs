@@ -12,8 +12,8 @@ pub trait Residency {
     /// Returns whether the object store with this address may receive the group's files.
     fn permits_store(&self, address: &str) -> bool;
 
-    /// Returns whether every copy must be encrypted. That may hold even while `permits_node` lets a
-    /// node without encryption keys receive entries, as in a cluster that was restored.
+    /// Returns whether every copy must be encrypted. That may be required even while `permits_node` lets a node without
+    /// encryption keys receive entries, as in a cluster that was restored.
     fn demands_keys(&self) -> bool {
         false
     }

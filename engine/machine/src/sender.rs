@@ -1,4 +1,4 @@
-//! The facts about the sender of a request, by which a state machine limits what the request may do.
+//! The facts about the sender of a request. A state machine uses them to limit what the request may do.
 
 use std::fmt::Display;
 use std::io::{Cursor, Write};
@@ -17,8 +17,7 @@ pub fn hash_name(name: &impl Display) -> u32 {
     xxh3_64(&text.get_ref()[..text.position() as usize]) as u32
 }
 
-/// The facts that a node knows about the sender of a request, who holds a client's or an auditor's
-/// certificate.
+/// The facts that a node knows about the sender of a request. The sender holds a client's or an auditor's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sender {

@@ -1,17 +1,17 @@
 //! Client sessions, which remember the last reply to each client so that a repeated request is executed at
 //! most once (Raft dissertation, 6.3).
 //!
-//! The [`table`] of sessions is part of a group's replicated state, so it is in the digest and in the
-//! [`snapshot`], and a new leader has it too. [`ExactlyOnce`] puts it around any state machine. The
-//! ledger puts the same table behind the protocol of its own clients.
+//! The [`table`] of sessions is part of a group's replicated state, so it is in the digest and in the [`snapshot`], and
+//! a new leader has it too. [`ExactlyOnce`] adds the table to any state machine. The ledger uses the same table for its
+//! own client protocol.
 //!
 //! A session of [`ExactlyOnce`] needs no log entry of its own, and changes neither the operation nor the
 //! payload of a request:
 //!
 //! 1. A client without a session sets [`WANTS_SESSION`] in the id of its request.
-//! 2. If that is a write, the leader refuses it as "busy", and offers a session in the reply's index. The
-//!    session's number is above that of every evicted one.
-//! 3. The client sends its requests with [`session_number`]s. The first that is applied opens the session.
+//! 2. If the request is a write, the leader refuses it as "busy", and offers a session number in the reply's index
+//!    field. That number is higher than the number of every evicted session.
+//! 3. The client sends its requests with [`session_number`]s. The first request that is applied opens the session.
 //! 4. A request whose session was evicted is not executed. It is refused as "unavailable", with the
 //!    index [`FORGOTTEN`]. Its outcome is unknown unless the client has sent it only once.
 
@@ -27,8 +27,8 @@ pub use crate::sessions::exactly_once::{ExactlyOnce, exactly_once};
 /// The maximum number of clients whose last reply one group remembers. A new session evicts an idle one.
 pub const SESSIONS_MAX: usize = 256;
 
-/// A group remembers the highest evicted session number of each client identity, such as a certificate
-/// or an address. This is the maximum number of such identities.
+/// The maximum number of client identities, such as certificates or addresses, for which a group remembers the highest
+/// evicted session number.
 pub(crate) const FLOORS_MAX: usize = 256;
 
 /// The maximum size in bytes of the reply that a session keeps, with its [`Verdict`].
@@ -37,14 +37,14 @@ pub const KEPT_BYTES_MAX: usize = 256 * 1024;
 /// The bit in a request's id by which its client asks for a session.
 pub const WANTS_SESSION: u64 = 1 << 63;
 
-/// The index in the reply to a request that its group no longer remembers.
+/// The value of a reply's index field if the group no longer remembers the request's session.
 pub const FORGOTTEN: u64 = u64::MAX;
 
-/// The bit that marks a request's number as one of [`ExactlyOnce`].
+/// The bit that marks a request number as belonging to a session of [`ExactlyOnce`].
 const IN_SESSION: u64 = 1 << 63;
 
-/// The value that replaces an [`Outcome`] in the table while a request has reserved (claimed) its
-/// ids but has not been executed. No reply has it.
+/// The value that replaces an [`Outcome`] in the table while a request has reserved (claimed) its ids but has not been
+/// executed. It is never sent to a client.
 pub const CLAIMED: u32 = 6;
 
 /// The trailer of a reply that a session keeps, which says whether and where the request was executed.

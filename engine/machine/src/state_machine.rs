@@ -63,7 +63,7 @@ impl Default for QueryCost {
     }
 }
 
-/// A backup barrier: the entries up to which a group's leader uploads the log and a snapshot.
+/// A backup barrier. It names the log indexes up to which a group's leader must upload the log, and a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupMark {
@@ -99,8 +99,8 @@ pub struct QuerySlice<'a> {
     pub progress: &'a mut QueryProgress,
     /// The reply so far, which is empty before the first slice.
     pub reply: &'a mut Vec<u8>,
-    /// The state machine calls this after every small step, with the step's cost. The unit is the
-    /// reading of one row in memory. The result is false when the slice is over.
+    /// The state machine calls this after every small step, with the step's cost. A cost of 1 equals reading one row in
+    /// memory. The call returns false when the slice's budget is used up.
     pub spend: &'a mut dyn FnMut(usize) -> bool,
 }
 
@@ -132,11 +132,11 @@ impl<'a> QuerySlice<'a> {
 /// implementation must therefore not use clocks, random numbers, floating-point arithmetic or the
 /// iteration order of hash maps.
 ///
-/// Avoid adding methods to this trait, because every state machine that wraps another one must forward
-/// each of them. A new capability becomes a hook behind [`StateMachine::hooks`].
+/// Avoid adding methods to this trait, because every wrapper of a state machine must forward each method. A new
+/// capability becomes a hook behind [`StateMachine::hooks`].
 pub trait StateMachine: Any {
-    /// Returns the name that a data folder records at its first start. A state machine with another
-    /// name cannot open that folder.
+    /// Returns the state machine's name. A data folder records the name at its first start, and a state machine with
+    /// another name cannot open that folder.
     #[must_use]
     fn name() -> &'static str
     where
@@ -164,22 +164,23 @@ pub trait StateMachine: Any {
     /// Answers a read-only request from the current state, and appends the reply to `reply`.
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>);
 
-    /// Returns what a read that was admitted may cost.
+    /// Estimates the cost of an admitted read.
     fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
         let _ = (operation, payload);
         QueryCost::default()
     }
 
-    /// Performs the next slice of a read. Returns `None` if more slices are needed. Otherwise the
-    /// reply is what [`StateMachine::query`] gave in the state at the returned index, which must be
-    /// the `applied` index of one of the read's slices.
+    /// Performs the next slice of a read. Returns `None` if more slices are needed. Otherwise it returns a log index,
+    /// and the reply equals what [`StateMachine::query`] gives for the state at that index.
+    ///
+    /// The index must be the `applied` index of one of the read's slices.
     ///
     /// Between two slices, entries may be applied, chapters attached and snapshots taken. A read is
     /// never continued after [`StateMachine::begin_restore`]. The method must not change the
     /// replicated state.
     ///
-    /// The default answers in one slice. A state machine whose reads can take longer than a
-    /// fraction of a millisecond should implement it, because its core does nothing else meanwhile.
+    /// The default answers in one slice. A state machine whose reads can take longer than a fraction of a millisecond
+    /// should implement this method, because its core does nothing else meanwhile.
     fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
         self.query(slice.operation, slice.payload, slice.reply);
         Some(slice.applied)
@@ -273,9 +274,11 @@ pub trait StateMachine: Any {
     /// chapter.
     fn take_back_chapters(&mut self) {}
 
-    /// Attaches a durable chapter, which the state machine then reads in place, so it may drop that
-    /// state from memory. Chapters are attached in the order of their numbers. During a restore,
-    /// any chapter that the snapshot refers to may be attached.
+    /// Attaches a durable chapter, which the state machine then reads in place. The state machine may then drop its own
+    /// copy of that state from memory.
+    ///
+    /// Chapters are attached in the order of their numbers. During a restore, any chapter that the snapshot refers to
+    /// may be attached.
     ///
     /// # Errors
     /// Fails if the bytes are not that chapter.
@@ -421,8 +424,8 @@ impl TableFill {
     }
 }
 
-/// The bytes of a finished chapter. They are a verified copy of its file, of which parts may be paged
-/// in on demand. Copy them before you pass them to a system call.
+/// The bytes of a finished chapter. They are a verified copy of the chapter's file, and parts may be paged in on
+/// demand. Copy the bytes before you pass them to a system call.
 pub trait ChapterBytes: Send + Sync {
     /// Returns the entire chapter.
     fn bytes(&self) -> &[u8];

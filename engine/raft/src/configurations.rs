@@ -11,8 +11,8 @@ use crate::rare::Rare;
 use crate::wire::CONFIGURATIONS_MAX;
 use machine::ids::Index;
 
-/// The maximum size in bytes of the configurations in one `Append`, which leaves room for the
-/// descriptions of its entries.
+/// The maximum size in bytes of the configurations in one `Append`. The limit leaves room for the descriptions of the
+/// message's entries.
 const APPEND_BYTES_MAX: usize = 6_000;
 
 /// The configuration as of the snapshot, and those in the log after it.
@@ -115,8 +115,10 @@ impl Configurations {
         self.note_latest();
     }
 
-    /// Returns the highest index up to `last` such that the configurations from `first` to it fit into
-    /// one `Append`. A configuration that is too large to share an `Append` is sent alone.
+    /// Returns the last index of an `Append` that begins at `first`. It is at most `last`, and lower if the
+    /// configurations would not fit.
+    ///
+    /// A configuration that is too large to share an `Append` is sent alone.
     #[inline]
     pub(crate) fn fit(&self, first: Index, last: Index) -> Index {
         if self.latest_index() < first {

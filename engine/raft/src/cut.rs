@@ -1,7 +1,7 @@
 //! Chooses the range of entries that a leader sends in its next `Append`.
 //!
-//! Followers usually need the same entries, so the range is computed once per call of `Raft::drain` and
-//! reused. It begins at the requested index, is not empty, and stays within the limits of one `Append`.
+//! Followers usually need the same entries, so the range is computed once per call of `Raft::drain` and reused. The
+//! range begins at the requested index, is not empty, and stays within the limits of one `Append`.
 
 use crate::config::Config;
 use crate::configurations::Configurations;

@@ -63,8 +63,8 @@ pub struct Append {
     pub first: Index,
     /// The index of the last new entry.
     pub last: Index,
-    /// The entries in this range that the leader created itself, and for which the caller has no
-    /// payload: no-op entries and configuration changes. A follower has none.
+    /// The entries in this range that the leader created itself, and for which the caller has no payload: no-op entries
+    /// and configuration changes. The list is empty on a follower.
     pub made: Rare<(Index, Made)>,
 }
 

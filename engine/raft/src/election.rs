@@ -33,10 +33,9 @@ impl Raft {
 
     /// Returns whether this replica may campaign.
     ///
-    /// Normally the newest configuration decides. While that configuration is not known to be
-    /// committed, being a voter in the previous one is enough: the new configuration may exist only
-    /// in this log, and then no other replica may be able to win (Raft dissertation, section
-    /// 4.2.2).
+    /// Normally the newest configuration decides. While that configuration is not known to be committed, being a voter
+    /// in the previous configuration is enough. The reason is that the new configuration may exist only in this log,
+    /// and then no other replica may be able to win (Raft dissertation, section 4.2.2).
     pub(crate) fn may_lead(&self) -> bool {
         let id = self.config.id;
         let leads = |membership: &Membership| membership.is_voter(id);
@@ -46,7 +45,7 @@ impl Raft {
         allowed && self.counts() && !self.is_below_floor()
     }
 
-    /// Becomes or stays a follower in `term`, of `leader` if that is known. Drops all state of the
+    /// Becomes or stays a follower in `term`. `leader` is that term's leader, if it is known. Drops all state of the
     /// previous role or term.
     pub(crate) fn follow(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.term {
@@ -141,9 +140,11 @@ impl Raft {
         }
     }
 
-    /// Returns when the leader was last heard from, and how much longer than the election timeout it
-    /// may stay silent. Node-level heartbeats and the grace period count only if the connection has not
-    /// broken since the leader's last message in this group.
+    /// Returns when the leader was last heard from, and its grace period (how long it may stay silent beyond the
+    /// election timeout).
+    ///
+    /// Node-level heartbeats and the grace period count only if the connection has not broken since the leader's last
+    /// message in this group.
     fn last_leader_contact(&self, liveness: &Liveness) -> (Time, u64) {
         let spoke = self.follower_state.last_message_at;
         let leader = self.leader.filter(|_| !self.follower_state.unconfirmed);
@@ -289,8 +290,7 @@ impl Raft {
         self.mail.post(from, message);
     }
 
-    /// Forgets the current leader if it is the node that campaigns, because a candidate no longer
-    /// leads.
+    /// Forgets the current leader if that same node now campaigns, because a candidate no longer leads.
     fn notice_campaign(&mut self, from: NodeId, term: Term) {
         if self.leader == Some(from) && term >= self.term && self.role != Role::Leader {
             self.follow(self.term, None);

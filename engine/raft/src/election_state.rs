@@ -75,8 +75,8 @@ impl ElectionState {
         Alarms::campaign(last_contact.plus(self.backed_off(delay, timeout)))
     }
 
-    /// Returns a short election timer for a closed connection to the leader. It leaves just enough
-    /// time to reconnect.
+    /// Returns a short election timer, for use when the connection to the leader has closed. It leaves just enough time
+    /// to reconnect.
     pub(crate) fn wait_for_reconnect(&mut self, now: Time, timeout: u64) -> Alarms {
         let delay = timeout / 8 + self.ranked(timeout / 4);
         Alarms::campaign(now.plus(self.backed_off(delay, timeout)))

@@ -213,8 +213,8 @@ impl Raft {
         self.install(last, offer.2)
     }
 
-    /// Reports that a snapshot other than the offered one is durable and applied: a newer one, or
-    /// one from another member.
+    /// Reports that a different snapshot than the offered one is durable and applied. It may be newer, or come from
+    /// another member.
     ///
     /// The snapshot must contain committed state up to `last`, and `membership` is the
     /// configuration at that entry. Returns false, and leaves the log unchanged, if the commit

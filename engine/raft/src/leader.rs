@@ -204,8 +204,8 @@ impl Raft {
             progress.damaged = false;
         }
         if reply.damaged && !progress.damaged {
-            // A member's recovery ends with an entry that was committed after it lost its data. A
-            // no-op that was proposed earlier, for another member's recovery, does not count.
+            // To finish its recovery, a member needs an entry that was committed after it lost its data. A no-op that
+            // was proposed earlier, for another member's recovery, does not count.
             leader_state.proof_at = self.now;
         }
         if reply.damaged || progress.damaged {
@@ -299,8 +299,8 @@ impl Raft {
     /// Reports that the caller could not send the entries from `first` on to `to`, because their
     /// payloads are not in memory.
     ///
-    /// The entries count as not sent. Call `payload_ready` once they are loaded, or after
-    /// `compacted`. The leader then probes at the end of its log, in case `to` already has them.
+    /// The entries count as not sent. Call `payload_ready` once they are loaded, or after `compacted`. The leader then
+    /// probes at the end of its log, in case `to` already has the entries.
     pub fn payload_missing(&mut self, to: NodeId, first: Index) {
         let end = self.log.last_index().next().max(first);
         if let Some(progress) = self
@@ -312,8 +312,8 @@ impl Raft {
         }
     }
 
-    /// Records that an `Append` for `to` still waits for its payloads. The member cannot have answered
-    /// it, so the leader does not take it for lost.
+    /// Records that an `Append` for `to` still waits for its payloads. The member cannot have answered that `Append`,
+    /// so the leader does not treat it as lost.
     pub fn payload_loading(&mut self, to: NodeId) {
         let leader_state = self.leader_state.as_deref_mut();
         if let Some(progress) = leader_state.and_then(|leader_state| leader_state.peer(to)) {
@@ -405,10 +405,11 @@ impl LeaderState {
         }
     }
 
-    /// Probes again, or repeats the snapshot offer, where a live member has not answered for an
-    /// election timeout. A member that has lost data is probed again too. The leader may have declared
-    /// that member's log repaired before the member noticed the loss, and in an idle group nothing else
-    /// repeats the declaration.
+    /// Probes again, or repeats the snapshot offer, for each live member that has not answered for an election timeout.
+    /// A member that has lost data is probed again too.
+    ///
+    /// The leader may have declared that member's log repaired before the member noticed the loss, and in an idle group
+    /// nothing else repeats the declaration.
     fn retry(&mut self, now: Time, timeout: u64, commit: Index) {
         if !self.retry_at.is_due(now) {
             return;
@@ -439,7 +440,7 @@ impl LeaderState {
             }
         }
         if !self.retry_fresh {
-            // Removed members that do not answer are not waited for.
+            // Stop waiting for removed members that do not answer.
             self.peers
                 .retain(|progress| !progress.departing || progress.active);
         }

@@ -2,8 +2,8 @@
 //! pending reads, and a leadership transfer.
 //!
 //! - The state exists exactly while the replica leads.
-//! - There is a `Progress` for every member of the newest configuration, including this node. They
-//!   are followed by removed members that have not learned of their removal yet.
+//! - There is a `Progress` for every member of the newest configuration, including this node. After these come the
+//!   records of removed members that have not learned of their removal yet.
 //! - Only entries of the leader's own term are committed by counting replicas (Raft paper, section
 //!   5.4.2).
 
@@ -126,8 +126,8 @@ impl LeaderState {
         self.peers.get_mut(usize::from(self.me))
     }
 
-    /// Returns the highest index that a commit quorum stores, or any value up to `commit` if that
-    /// index is not above `commit`.
+    /// Returns the highest index that a commit quorum stores. If that index is not above `commit`, the result may be
+    /// any value up to `commit`.
     ///
     /// The fast path assumes that only one member's match index has changed since the last call,
     /// and that it rose to `matched`.
@@ -154,10 +154,12 @@ impl LeaderState {
         }
     }
 
-    /// Returns the highest index that is stored both by a commit quorum, which may include damaged
-    /// voters (those that lost durable state), and by a majority without them. That majority intersects
-    /// every election quorum, so forgotten votes cannot undo the entry. Without this rule, a group
-    /// whose commit quorum exceeds a majority could never commit the entry that ends a repair.
+    /// Returns the commit index of a group with damaged voters, which are voters that have lost durable state.
+    ///
+    /// An entry must be stored by a commit quorum, which may include damaged voters, and also by a majority that
+    /// consists of undamaged voters. That majority intersects every election quorum, so forgotten votes cannot undo the
+    /// entry. Without this rule, a group whose commit quorum exceeds a majority could never commit the entry that ends
+    /// a repair.
     #[cold]
     fn committed_with_damaged(&self) -> Index {
         let majority = self.reached(|_, progress| progress.held(), |voters, _| voters / 2 + 1);
@@ -170,8 +172,8 @@ impl LeaderState {
         self.reached(value, |_, commit_size| commit_size)
     }
 
-    /// Returns the highest `value` that enough voters of each half have reached. `need` gives their
-    /// number from the sizes of the half and of its commit quorum.
+    /// Returns the highest `value` that enough voters of each half have reached. `need` computes how many voters are
+    /// enough, from the size of the half and the size of its commit quorum.
     fn reached(
         &self,
         value: impl Fn(usize, &Progress) -> Index,

@@ -1,11 +1,11 @@
 //! Deliberate bugs for mutation testing, which shows that the tests would detect a broken Raft.
 //!
-//! The bugs are compiled only with the feature `testing`, so a production build contains none of
-//! them. A test catches every one:
+//! The bugs are compiled only with the feature `testing`, so a production build contains none of them. Each bug is
+//! caught by a test:
 //!
 //! - The model checker in `tests/model.rs` finds most of them by exhaustive search.
-//! - `StaleAcknowledgement` and `CommitUnverified` need longer schedules than the search reaches,
-//!   so that file spells their schedules out.
+//! - `StaleAcknowledgement` and `CommitUnverified` need longer schedules than the search reaches, so `tests/model.rs`
+//!   lists their schedules explicitly.
 //! - `MatchedNeverFalls` needs two processes with the same node id, which the simulator and a test
 //!   of the shard provide.
 
@@ -70,8 +70,8 @@ pub enum Mutant {
     /// A replica that forgot its votes resumes voting as soon as it has all entries, so a term can
     /// have two leaders.
     ForgivenUnproven,
-    /// A replica that lost entries compares candidates with its shortened log, not with the log
-    /// that it had.
+    /// A replica that lost entries compares a candidate's log with its own shortened log, not with the log that it had
+    /// before the loss.
     EndForgotten,
     /// A voter grants its vote to every candidate of a term.
     SecondVote,
@@ -86,7 +86,7 @@ pub enum Mutant {
     /// A new leader serves reads before it has committed an entry of its own term, so its read
     /// index can be too low.
     ReadBeforeOwnEntry,
-    /// A leader never lowers a match index that another process with the same node id has
-    /// acknowledged, so the real member never catches up.
+    /// A leader never lowers a match index, even if another process with the same node id sent the acknowledgement. The
+    /// real member then never catches up.
     MatchedNeverFalls,
 }

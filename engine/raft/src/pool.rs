@@ -1,11 +1,10 @@
-//! A cluster may keep each group on only some of its nodes. The *pool* is the set of all nodes of such
-//! a cluster.
+//! The *pool*, which is the set of all nodes in a cluster that keeps each group on only some of its nodes.
 //!
 //! - Every group's configuration stores the pool beside the group's own *target* (the voters and quorum
 //!   sizes that an operator has requested). No group records which nodes hold the other groups, so no
 //!   group depends on another.
 //! - A node that leaves a group but stays in the pool may join that group again.
-//! - Once a group has a pool, it refuses any target that comes without one.
+//! - Once a group has a pool, it refuses any target that comes without a pool.
 
 mod spread;
 
@@ -20,10 +19,10 @@ use machine::ids::{Index, NodeId};
 
 /// The most nodes in a pool.
 pub const NODES_MAX: usize = 128;
-/// The most addresses in a pool, which include those of the nodes that are being removed. With this
-/// many, a configuration still fits into one message.
+/// The most addresses in a pool, which include those of the nodes that are being removed. The limit keeps a
+/// configuration small enough for one message.
 pub const ADDRESSES_MAX: usize = 192;
-/// The most groups in an [`Assignment`]. With this many, it still fits into one request.
+/// The most groups in an [`Assignment`]. The limit keeps an assignment small enough for one request.
 pub const GROUPS_MAX: usize = 65_536;
 
 /// The nodes over which a cluster's groups are spread.
@@ -37,7 +36,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Checks that the pool is valid in itself.
+    /// Checks that the pool is internally consistent.
     pub fn check(&self) -> Result<(), TargetError> {
         let nodes = &self.cluster.voters;
         let some = nodes.get(..self.copies.into());
@@ -53,8 +52,8 @@ impl Pool {
         self.cluster.voters.contains(&node)
     }
 
-    /// Returns the target configuration of a group with these voters. If none of them may lead (all
-    /// are `resting`), that restriction is dropped for this group.
+    /// Returns the target configuration of a group with these voters. If all of them are barred from leading
+    /// (`resting`), the bar is lifted for this group.
     #[must_use]
     pub fn target_with(&self, voters: &[NodeId]) -> Target {
         let mut resting = voters.to_vec();
@@ -85,7 +84,7 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Checks that each group has its number of copies, on different nodes of the pool.
+    /// Checks that each group has the required number of voters, and that they are distinct nodes of the pool.
     pub fn check(&self) -> Result<(), TargetError> {
         self.pool.check()?;
         if let Some(node) = self.removed.iter().find(|node| self.pool.has(**node)) {

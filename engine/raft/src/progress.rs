@@ -183,9 +183,10 @@ impl Progress {
         self.inflight.len() > 0 || self.paused || self.round_acknowledged < self.round_sent
     }
 
-    /// Returns whether this reply answers neither the appends in flight nor the running probe. Such
-    /// a reply, for example to a read-index round or to a new commit index, must not suppress the
-    /// retry of what was lost.
+    /// Returns whether this reply answers neither the appends in flight nor the running probe.
+    ///
+    /// An example is a reply to a read-index round or to a new commit index. Such a reply must not keep the leader from
+    /// resending lost messages.
     pub(crate) fn is_stalled_at(&self, outcome: AppendOutcome) -> bool {
         match outcome {
             AppendOutcome::Accepted { matched } => {
@@ -270,8 +271,8 @@ impl Progress {
             self.repaired = true;
             self.urge = true;
         }
-        // Send a repaired member another `Append` at its new match index. A learner needs it to
-        // conclude that its forgotten votes no longer matter.
+        // Send a repaired member another `Append` at its new match index. A learner needs that message to conclude that
+        // its forgotten votes no longer matter.
         self.urge |= self.damaged && self.repaired && news;
         news
     }

@@ -174,8 +174,7 @@ pub enum VoteResult {
 }
 
 impl VoteResult {
-    /// Returns the outcome of a vote among `voters` voters, of whom `need` must agree. A vote that
-    /// needs nobody is won.
+    /// Returns the outcome of a vote among `voters` voters, of whom `need` must agree. If `need` is 0, the vote is won.
     #[must_use]
     pub fn of(voters: usize, need: usize, yes: usize, no: usize) -> Self {
         if yes >= need {

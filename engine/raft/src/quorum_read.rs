@@ -4,9 +4,9 @@
 //! those indexes (Paxos Quorum Reads, HotStorage 2019).
 //!
 //! - Every acknowledged write is in the log of at least one voter that answered.
-//! - The newest configuration among the answers defines the read quorum, for each half if it is a joint
-//!   configuration. The reader's own configuration may be outdated, and too small a quorum would miss
-//!   writes while the commit quorum's size is being lowered.
+//! - The newest configuration among the answers defines the read quorum. A joint configuration needs a read quorum of
+//!   each half. The reader's own configuration may be outdated, and too small a quorum would miss writes while the
+//!   commit quorum's size is being lowered.
 //! - Answers from learners do not count, and a replica that has lost durable state does not answer.
 
 use crate::membership::Membership;

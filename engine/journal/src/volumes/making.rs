@@ -55,14 +55,13 @@ impl Piece {
         }
     }
 
-    /// Appends those entries from a child's table `pages` that belong in the piece (file) with this
-    /// number.
+    /// Appends the entries of a child's table (`pages`) that belong in the piece (file) with this number.
     pub(super) fn add(&mut self, pages: &[u8], child: usize, number: u64) {
         let keys = table::keys_of(self.layout.piece_bits.get() as u32, number);
         table::read_keys(pages, keys, |key| self.entries.push(key, 1 << child));
     }
 
-    /// Sorts the entries in its first step, and appends pages in the others.
+    /// Performs one step of writing the piece. The first step sorts the entries, and each later step appends pages.
     pub(super) fn write(
         &mut self,
         volume: Volume,
@@ -105,8 +104,8 @@ pub(super) struct FirstVolume {
     /// The chapters that have not been read yet, each with the number of its file, last first.
     chapters: Vec<(u64, ChapterFile)>,
     head: Head,
-    /// The range of increasing ids, which get no entries in the id table. The volume's head records
-    /// only the part of this range that ids really occupy.
+    /// The range of increasing ids, which get no entries in the id table. The volume's head records only the part of
+    /// this range that contains actual ids.
     band: IdRange,
     pub(super) pieces: [Piece; 2],
     /// The number of a chapter whose content does not match its checksum.

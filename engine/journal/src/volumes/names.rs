@@ -76,7 +76,7 @@ impl Volume {
         Some(Self::new(height, position >> first.piece_bits_max()))
     }
 
-    /// Returns the volume of this height that has the first chapter of this one.
+    /// Returns the volume of the given height that contains this volume's first chapter.
     pub(crate) const fn ancestor(self, height: usize) -> Self {
         Self::new(
             height,
@@ -85,7 +85,7 @@ impl Volume {
     }
 }
 
-/// A number of volumes for each height. The number n stands for the first n volumes of that height.
+/// A count of volumes for each height. A count of n stands for the first n volumes of that height.
 pub(crate) type Counts = [u64; HEIGHTS + 2];
 
 /// Returns the volumes among these that have no parent, in the order of their rows.

@@ -1,6 +1,6 @@
 //! Reads the sections and the indexes of a tier-0 chapter through the page cache.
 //!
-//! Every method returns nothing if it misses a page; see [`crate::volumes::reader`].
+//! On a cache miss, every method returns nothing; see [`crate::volumes::reader`].
 
 use core::ops::Range;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const ENTRY_BYTES: usize = size_of::<U32>();
 const IDS: usize = 3;
 const FIELDS: usize = 4;
 
-/// The sections up to this one are often read in order.
+/// The sections up to and including the one at this position are often read sequentially.
 const LAST_SEQUENTIAL: usize = 1;
 
 /// The block of rows that a reader has used last, if the row format has blocks.
@@ -281,7 +281,7 @@ impl<'a> OldChapter<'a> {
 
 #[cfg(feature = "testing")]
 impl<'a> OldChapter<'a> {
-    /// Returns a first chapter with this footer and content, of which only the given pages are cached.
+    /// Returns the first chapter of a history, with this footer and content. Only the given pages are cached.
     pub fn with_pages(
         reader: &'a Reader,
         footer: Footer,

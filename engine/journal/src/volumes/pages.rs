@@ -62,7 +62,7 @@ impl Check {
         !bytes.is_empty() && (is_intact || is_planted(Mutant::PagesUnchecked))
     }
 
-    /// Returns the number of the file's pages, given one of them that has passed the check.
+    /// Returns the number of pages in the file, given any one page that has passed the check.
     pub(super) fn pages(&self, page: &[u8]) -> u64 {
         match self {
             Self::Table(_) => super::table::page_count(page),

@@ -29,8 +29,8 @@ use crate::volumes::table::{self, SLOTS};
 /// The maximum number of page ranges that are requested in one read attempt.
 const MISSES_MAX: usize = 256;
 
-/// The cache size required for each page range that one attempt requests. With less, the later
-/// ranges could evict the earlier ones in every attempt.
+/// The cache size required for each page range that one attempt requests. With a smaller cache, the later ranges could
+/// evict the earlier ones in every attempt.
 const CACHE_BYTES_PER_MISS: usize = 1 << 20;
 
 /// A group's reader of old history, which searches its index volumes through the page cache.
@@ -136,8 +136,7 @@ impl Reader {
         found
     }
 
-    /// Counts a cache miss for a search that ends early, because this attempt has already requested
-    /// as many pages as it may.
+    /// Counts a cache miss for a search that ends early because the attempt has reached its limit of page requests.
     pub(crate) fn give_up(&self) {
         self.misses.update(|misses| misses + 1);
     }
@@ -170,9 +169,10 @@ impl Reader {
         self.misses_enough.set(ranges.clamp(1, self.misses_max));
     }
 
-    /// Begins an attempt to read that [`Self::afresh`] may repeat. It drops the kept copy of a
-    /// block, whose pages may have left the cache. The repetition then finds every row that the
-    /// attempt has found.
+    /// Begins a read attempt that [`Self::afresh`] may repeat.
+    ///
+    /// It drops the reader's copy of the last block, because that block's pages may have left the cache. The repetition
+    /// can then find every row that the first attempt found.
     pub fn begin_repeatable(&self) {
         self.block.borrow_mut().bytes.clear();
     }
@@ -195,7 +195,7 @@ impl Reader {
         missed
     }
 
-    /// Runs a function as if there had been no cache miss yet. The function must not cause one itself.
+    /// Runs a function as if there had been no cache miss yet. The function itself must not cause a miss.
     pub fn afresh<T>(&self, run: impl FnOnce() -> T) -> T {
         let missed = self.missed.take();
         let result = run();
@@ -413,9 +413,10 @@ impl Reader {
         self.skipping_losses(|| self.descend(rows, true, &select, &mut visit))
     }
 
-    /// Returns the first chapter in `rows`, forwards or backwards, that may contain at least one key
-    /// from each list of keys. `are_common` says that the keys are common values, which not all
-    /// chapters index.
+    /// Returns the first chapter in `rows`, forwards or backwards, that may contain at least one key from each list of
+    /// keys. `are_common` says that the keys are values that many rows share.
+    ///
+    /// Not every chapter indexes such values.
     pub fn first_with(
         &self,
         rows: Range<usize>,
@@ -471,8 +472,8 @@ impl Reader {
             .or(lost)
     }
 
-    /// Calls `visit` for the chapters in `rows` whose row format has listed this key, forwards or
-    /// backwards, until it returns something.
+    /// Calls `visit` for the chapters in `rows` that may have this key, forwards or backwards, until `visit` returns
+    /// something. The row format must have listed the key.
     pub fn search_key<T>(
         &self,
         key: &[u8],

@@ -1,5 +1,4 @@
-//! The interface through which index volumes read the ids and keys of rows, whose format they do
-//! not know.
+//! The interface through which index volumes read the ids and keys of rows without knowing the row format.
 
 use crate::chapter::ChapterFile;
 use crate::volumes::bins::Bins;
@@ -11,7 +10,7 @@ pub trait RowFormat: Sync {
     /// Returns whether a tier-0 chapter has this format. The other methods get only such chapters.
     fn accepts(&self, chapter: &ChapterFile) -> bool;
 
-    /// Adds the keys by which searches must find the chapter. A key may be added more than once.
+    /// Adds every key that a search must be able to find in the chapter. A key may be added more than once.
     fn list_keys(&self, chapter: &ChapterFile, keys: &mut VolumeKeys<'_>);
 
     /// Fills `ids` with the ids of the rows from this position on. A row without an id has 0.

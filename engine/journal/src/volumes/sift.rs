@@ -1,8 +1,8 @@
 //! Checks many ids at once against the top-level index volumes (roots). A new random id needs no
 //! further lookup.
 //!
-//! The Bloom filter rules most ids out for the roots that it covers. The remaining ids are looked
-//! up in key order, so that neighbours read the same file, and in groups whose slots are prefetched
+//! The Bloom filter rules out most ids, for the roots that it covers. The remaining ids are looked up in key order, so
+//! that consecutive lookups read the same file. The lookups run in groups, and each group's table slots are prefetched
 //! together.
 
 use std::sync::Arc;
@@ -82,8 +82,8 @@ impl Reader {
         absent
     }
 
-    /// Returns for each id whether old history may contain it. Each id is paired with the first row
-    /// to search, and all searches stop at the row `end`.
+    /// Returns a verdict for each id, which says whether old history may contain the id. Each id is paired with the
+    /// first row to search, and all searches stop at the row `end`.
     pub fn sift(&self, ids: &[(u128, usize)], end: usize) -> Vec<Verdict> {
         let skipped = usize::from(is_planted(Mutant::RootSkipped) && self.roots.len() > 1);
         let roots = &self.roots[skipped..];

@@ -1,9 +1,9 @@
 //! A table of an index volume. It maps a 64-bit key to a bitmap of the volume's children (lower
 //! volumes, or files of rows) that contain the key.
 //!
-//! The leading bits of a key select a *piece*, which is one file. A piece is a hash table with
-//! ordered linear probing: its entries are sorted, and each lies at or soon after the slot that its
-//! key's remaining bits give. A lookup therefore reads one page, and needs no directory.
+//! The leading bits of a key select a *piece*, which is one file. A piece is a hash table with ordered linear probing:
+//! its entries are sorted, and each lies at or soon after its home slot, which the key's remaining bits select. A
+//! lookup therefore reads one page, and needs no directory.
 //!
 //! ```text
 //! page    453 slots | zeros | the number of the piece's pages (u32) | checksum (u64)
@@ -55,7 +55,7 @@ pub(super) const fn field_key(key: Key) -> u64 {
     hash_key(key.hash())
 }
 
-/// The size of a table, from which the position of every key follows.
+/// The size of a table. The position of every key can be computed from it.
 #[derive(
     Clone,
     Copy,
@@ -147,7 +147,7 @@ pub(super) fn keys_in(page: &Page) -> impl Iterator<Item = u64> {
     slots.filter(|entry| entry.1 != 0).map(|entry| entry.0)
 }
 
-/// Passes those keys of these pages that lie within `keys` to `take`, some of them more than once.
+/// Calls `take` for each key in these pages that lies within `keys`. Some keys are passed more than once.
 pub(super) fn read_keys(pages: &[u8], keys: (u64, u64), mut take: impl FnMut(u64)) {
     let overlaps = |page: &&Page| slot(*page, 0).0 <= keys.1 && keys.0 <= last_key(*page);
     for page in pages.as_chunks().0.iter().filter(overlaps) {
@@ -156,7 +156,7 @@ pub(super) fn read_keys(pages: &[u8], keys: (u64, u64), mut take: impl FnMut(u64
     }
 }
 
-/// Sorted entries with different keys that have the same leading byte.
+/// A run of sorted entries. Their keys are distinct, and all have the same leading byte.
 pub(super) struct Run {
     /// The keys' common leading byte, shifted to its position in a key.
     pub(super) leading: u64,

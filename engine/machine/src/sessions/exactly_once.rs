@@ -23,7 +23,7 @@ use crate::state_machine::{
 /// The bytes with which a snapshot begins if it has a table of sessions.
 const MAGIC: &[u8; 16] = b"\xffQuorate once\0\r\n";
 
-/// Puts [`ExactlyOnce`] around an empty state machine, unless that recognises repeated requests itself.
+/// Wraps an empty state machine in [`ExactlyOnce`], unless the state machine deduplicates retried requests itself.
 #[must_use]
 pub fn exactly_once(machine: Box<dyn StateMachine>) -> Box<dyn StateMachine> {
     match machine.hooks().admitting.recognises_repetitions() {
@@ -32,13 +32,13 @@ pub fn exactly_once(machine: Box<dyn StateMachine>) -> Box<dyn StateMachine> {
     }
 }
 
-/// A state machine that passes each request of a session to the inner one at most once, and repeats its
-/// reply byte for byte.
+/// A wrapper that passes each request of a session to the inner state machine at most once. A retry gets the original
+/// reply, byte for byte.
 #[derive(Debug)]
 pub struct ExactlyOnce<M = Box<dyn StateMachine>> {
     inner: M,
     table: Table,
-    /// The level of the entry that is applied next. The shard tells it again after a restore.
+    /// The level of the entry that is applied next. The shard reports the level again after a restore.
     level: u8,
     is_forgotten: bool,
     /// True if the snapshot in progress has yet to write [`MAGIC`].
@@ -51,7 +51,7 @@ pub struct ExactlyOnce<M = Box<dyn StateMachine>> {
 /// The part of a snapshot that is restored next.
 #[derive(Debug)]
 enum Restore {
-    /// This many bytes have arrived, and [`MAGIC`] begins with them.
+    /// This many bytes have arrived, and they match the start of [`MAGIC`].
     Magic(usize),
     Table(Restoring),
     Inner,
@@ -134,7 +134,7 @@ impl<M: StateMachine> ExactlyOnce<M> {
                 payload,
                 ..command
             };
-            // All commands have the batch's number, so `apply_for` would take them for repetitions.
+            // All commands share the batch's request number, so `apply_for` would mistake them for retries.
             self.inner.apply(command, &mut self.scratch);
             batch::append_reply(reply, &self.scratch);
         }
@@ -290,8 +290,8 @@ impl<M: StateMachine> StateMachine for ExactlyOnce<M> {
         self.inner.old_history_mut()
     }
 
-    /// A request can wait for only one search of old history. A batch in which a command needs one is
-    /// therefore refused as "busy", until its client sends that command separately.
+    /// A request can wait for only one search of old history. So if a command in a batch needs such a search, the batch
+    /// is refused as "busy" until the client sends that command separately.
     fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
         let Some(batch) = Batch::of(operation, payload) else {
             return self.inner.recall(operation, payload, progress);
@@ -328,7 +328,7 @@ impl<M: StateMachine> Admitting for ExactlyOnce<M> {
         Some(self.inner.hooks().admitting)
     }
 
-    /// The repetition of an executed write gets its reply, even if the state would refuse the write now.
+    /// A retry of an executed write gets the original reply, even if the state would refuse the write now.
     fn admit_for(&self, asker: Asker, _: u8, _: &[u8]) -> Option<Result<Admission, Refusal>> {
         let asked = self.asked(asker)?;
         let [session, request, _] = self.table.session_of(asked.client)?;

@@ -1,13 +1,13 @@
-//! The table of the sessions that one group remembers, each with its last request and the reply to
-//! it.
+//! The table of the client sessions that one group remembers. For each session it holds the last request's number and
+//! reply.
 //!
 //! - The digest does not depend on the order of the sessions in memory. `sum` is the sum of the
 //!   digests of all sessions, and is updated incrementally.
 //! - A *floor* is the highest session number that was evicted. A session at or below the floor that
 //!   is not in the table counts as evicted, and is refused.
-//! - Groups other than 0 keep a floor for each client identity, so that a flood of sessions from
-//!   one identity does not get another's first request refused. The number of floors is limited,
-//!   and the identities with the lowest floors share a common one.
+//! - Groups other than 0 keep a floor for each *client identity* (a certificate or an address). So when one identity
+//!   floods the table with sessions, another identity's first request is still accepted. The number of floors is
+//!   limited, and the identities with the lowest floors share a common floor.
 //! - A request that names no client identity is checked against the highest floor.
 //! - A new session evicts one from the client identity with the most sessions, so that a flood from
 //!   one identity does not affect the others.
@@ -57,9 +57,9 @@ pub(crate) struct Entry {
     /// The log index or the sequence number of the session's last request, including retries and
     /// keep-alives. It determines the order of eviction.
     pub(crate) used_at: u64,
-    /// The reply to the last request, including its `Verdict`. It is empty while the first request
-    /// is being executed. While the request has only claimed its ids, those take the place of its
-    /// results.
+    /// The reply to the last request, including its `Verdict`. It is empty while the first request is being executed.
+    ///
+    /// While the request has only reserved (claimed) its ids, the field holds those ids instead of results.
     pub(crate) reply: Vec<u8>,
     digest: u128,
 }
@@ -77,7 +77,7 @@ pub struct Table {
     /// The highest evicted session number for the client identities that have no floor of their
     /// own.
     floor: u32,
-    /// The highest evicted session number of each client identity for which that is above `floor`.
+    /// The highest evicted session number of each client identity. Only numbers above `floor` are kept.
     floors: BTreeMap<u32, u32>,
     registers: bool,
     sum: u128,
@@ -305,7 +305,7 @@ impl Table {
         all
     }
 
-    /// Forgets all sessions, and that any were evicted.
+    /// Forgets all sessions, and the record of evicted sessions.
     pub fn clear(&mut self) {
         *self = Self::new(self.entries_max, self.registers);
     }
@@ -414,8 +414,8 @@ impl Table {
         }
     }
 
-    /// Returns the index of the session to evict, which is the least recently used one of the
-    /// client identities with the most sessions.
+    /// Returns the index of the session to evict. Among the client identities with the most sessions, it picks the
+    /// least recently used session.
     fn dispensable(&self, index: u64) -> usize {
         let mut counts: FxHashMap<u32, usize> = FxHashMap::default();
         for entry in &self.entries {
@@ -481,8 +481,8 @@ impl Entry {
         head[20..24].copy_from_slice(&self.request.to_le_bytes());
         head[24..32].copy_from_slice(&self.used_at.to_le_bytes());
         head[32..].copy_from_slice(&self.origin.to_le_bytes());
-        // A client identity of 0 is not hashed, so that the digests in snapshots of versions
-        // without client identities stay valid.
+        // A client identity of 0 is not hashed. That keeps the digests valid in snapshots from versions that had no
+        // client identities.
         let hashed_bytes = if self.origin == 0 { 32 } else { head.len() };
         let seed = xxh3_128(&head[..hashed_bytes]);
         xxh3_128_with_seed(&self.reply, seed as u64) ^ seed

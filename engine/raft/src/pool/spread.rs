@@ -18,7 +18,7 @@ pub struct Candidate<'a> {
     pub node: NodeId,
     /// The name of the node's site. The nodes without one count as sharing a site.
     pub site: &'a str,
-    /// False if the node does not answer. It then gets a further copy only if no other node can.
+    /// False if the node does not answer. It then gets a further replica only if no other node can take that replica.
     pub is_up: bool,
 }
 
@@ -57,8 +57,8 @@ struct Plan<'a> {
     candidates: &'a [Candidate<'a>],
     present: Vec<Vec<usize>>,
     voters: Vec<Vec<usize>>,
-    /// The groups that are assigned to each node. The flag is true if the node already stores the
-    /// group. Groups that it would have to fetch thus sort first, and are moved first.
+    /// The groups that are assigned to each node. The flag is true if the node already stores the group. So the groups
+    /// that the node would have to fetch sort first, and are the first to be reassigned.
     groups: Vec<BTreeSet<(bool, usize)>>,
     /// The group at which the next search for a move begins, so that the searches do not all pass
     /// over the same groups.
@@ -104,7 +104,7 @@ impl<'a> Plan<'a> {
             .count()
     }
 
-    /// Ranks a node as a voter of a group, where less is better.
+    /// Returns the cost of making a node a voter of a group. A lower cost is better.
     fn cost(&self, group: usize, node: usize) -> (bool, usize, usize) {
         let is_down = !self.candidates[node].is_up;
         (
@@ -211,7 +211,7 @@ impl<'a> Plan<'a> {
 mod tests {
     use super::*;
 
-    /// Returns one running node for each letter, which names its site.
+    /// Returns one running node for each letter. The letter is the name of the node's site.
     fn at_sites(letters: &str) -> Vec<Candidate<'_>> {
         let candidate = |at: usize| Candidate {
             node: NodeId(at as u32 + 1),

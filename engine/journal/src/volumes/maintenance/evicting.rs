@@ -2,7 +2,7 @@
 //! those files.
 //!
 //! - A file is removed directly after its copy in the store was read and verified.
-//! - No chapter is removed while the store is suspected to have lost a file, or while a snapshot needs the chapter.
+//! - No chapter is removed while the store may be failing or lacking files, or while a snapshot needs the chapter.
 //! - The index files of a volume with a lost chapter stay, because they cannot be made again.
 //! - The id table of a top-level volume stays, so that checking the id of a new payment never waits for the store. That
 //!   holds after a crash too, because a volume's files stay until the saved progress lists the volume's parent.

@@ -37,7 +37,7 @@ pub(super) enum Census {
     Done,
 }
 
-/// The result of listing the object store: the chapters that it has below the file number `end`.
+/// A listing of the object store. It has the store's chapters whose file numbers are below `end`.
 #[derive(Default)]
 struct Listing {
     end: u64,
@@ -72,8 +72,8 @@ impl State {
         let evicted = progress.kept(Part::Rows, 1).start;
         let is_unconfirmed = match self.conditions.has_store {
             true => has_doubts || Part::with_heights().any(is_unstored),
-            // Without an object store, evicted files are missing. Report that here, because they show
-            // up as not yet fetched only after the top-level volumes are read.
+            // Without an object store, evicted files are missing. Report that here, because they count as unfetched
+            // only once the top-level volumes have been read.
             false => evicted.max(progress.found_missing) > 0,
         };
         is_unconfirmed && !is_planted(Mutant::StoreUnscrubbed)
@@ -99,8 +99,8 @@ impl State {
         self.confirmed < self.away(1, Part::Rows).min(self.stored_volumes(1))
     }
 
-    /// Returns a chapter's file number, if the chapter counts as confirmed only after its last page has
-    /// been read from the store.
+    /// Returns a chapter's file number if the chapter is in the sample. A sampled chapter counts as confirmed only
+    /// after its last page has been read from the store.
     fn sample(&self, chapter: u64) -> Option<u64> {
         let reads_all = self.conditions.has_previous_store || !self.flaws.losses().is_empty();
         let distance = (self.stored_volumes(1) << CHILD_BITS).div_ceil(SAMPLES);
@@ -118,8 +118,10 @@ impl State {
 }
 
 impl Tasks {
-    /// Checks that the object store lists its chapters, after a start and when files were marked as
-    /// evicted without being fetched. Once a row is lost, it searches for every chapter.
+    /// Checks that the object store's listing shows the chapters that it should have.
+    ///
+    /// The check runs at startup, and when files were marked as evicted without ever being fetched. Once a row is lost,
+    /// the task searches for every chapter.
     pub(super) async fn confirm_store(&self) -> Result<Infallible, Restart> {
         let mut is_first = true;
         loop {
@@ -163,9 +165,10 @@ impl Tasks {
         }
     }
 
-    /// Queues the missing chapters of these volumes for examination. An uploaded chapter is missing
-    /// if the store does not list it, and any other if no source has it. It pauses before each
-    /// listing.
+    /// Queues the missing chapters of these volumes for examination. An uploaded chapter is missing if the store does
+    /// not list it, and any other chapter is missing if no source has it.
+    ///
+    /// The function pauses before each listing.
     async fn look_for_chapters(&self, volumes: Range<u64>, pause: u64) -> Result<(), Lack> {
         let (mut chapter, mut listing) = (volumes.start << CHILD_BITS, Listing::default());
         while chapter < volumes.end << CHILD_BITS && !is_planted(Mutant::StoreUnscrubbed) {
@@ -199,8 +202,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Reads the last page of a sample of these volumes' chapters from the store, and queues those
-    /// that fail for examination.
+    /// Reads the last page of a sample of these volumes' chapters from the store. If a read fails, that chapter is
+    /// queued for examination.
     async fn sample_chapters(&self, volumes: Range<u64>) {
         for chapter in volumes.start << CHILD_BITS..volumes.end << CHILD_BITS {
             let Some(file) = self.look(|state| state.sample(chapter)) else {
@@ -251,7 +254,7 @@ impl Tasks {
             .await;
     }
 
-    /// Reads the volumes in the store in turn, each after its children.
+    /// Reads the volumes in the store one at a time. Each volume is read after its children.
     pub(super) async fn reread_store(&self) -> Result<Infallible, Restart> {
         loop {
             let period = self.until(|state| state.scrub_period()).await;

@@ -1,4 +1,4 @@
-//! Uploads volumes to the object store, and finds out which ones it has.
+//! Uploads volumes to the object store, and finds out which volumes the store has.
 //!
 //! The volumes of each height are stored in order, a parent after its children, and a head after
 //! the other files. So a head in the store proves that all earlier volumes of its height and all
@@ -16,7 +16,7 @@ use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, Volume};
 use crate::volumes::pages::Check;
 
 impl State {
-    /// Returns the first volume of this height that the store lacks, if it could be uploaded.
+    /// Returns the first volume of this height that the store lacks, provided that the volume is ready for upload.
     fn unstored(&self, height: usize) -> Option<Volume> {
         let stored = self.stored.as_ref()?;
         let volume = Volume::new(height, stored[height]);
@@ -34,8 +34,8 @@ impl State {
 }
 
 impl Tasks {
-    /// Asks the object store whether it has the volumes that are not known to be uploaded. A leader
-    /// does so only when it begins to upload.
+    /// Asks the object store whether it has the volumes that are not known to be uploaded. A leader asks only once,
+    /// when it begins to upload.
     pub(super) async fn survey_store(&self) -> Result<Infallible, Restart> {
         let mut has_uploaded = false;
         loop {
@@ -69,12 +69,12 @@ impl Tasks {
         Ok(found)
     }
 
-    /// Returns whether the object store has a volume's head, and it matches this replica's history.
-    /// If the volume covers a lost one, the heads of its intact parts are checked instead.
+    /// Returns whether the object store has a head for this volume that matches this replica's history. If the volume
+    /// covers a lost volume, the heads of its intact subtrees are checked instead.
     async fn has_store_heads(&self, volume: Volume) -> Result<bool, Lack> {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             let seal = match self.own_head(remains).await {
-                // No source has the head, and the store is one of the sources.
+                // No source has the head, so the store does not have it either.
                 Err(Lack::Lost(_)) => return Ok(false),
                 head => head?.summary.seal.get(),
             };
