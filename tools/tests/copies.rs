@@ -182,10 +182,10 @@ fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
     let new = join(&mut cluster, 3, "");
     change(&cluster, &format!("--copies 3 --add {new}"));
     operator(&cluster).await_health();
-    // Nodes 2 and 3 are alone at their sites, so they have every group.
-    // The flag counts again only after a start without it.
+    // Once a node has used `--accept-loss`, it honours that flag again only after a start without the flag.
     start(&mut cluster, 0, "");
     operator(&cluster).await_health();
+    // Nodes 2 and 3 are alone at their sites, so they have every group.
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
     for node in [1, 2] {
         cluster.wipe(node).expect("the folder is ours");
