@@ -399,8 +399,8 @@ impl Raft {
         })
     }
 
-    /// Sends a message once the current term and vote are durable, so that a crash cannot
-    /// contradict it.
+    /// Sends a message once the current term and vote are durable, so that a crash cannot undo the state that the
+    /// message reports.
     pub(crate) fn say(&mut self, to: NodeId, body: Body) {
         let message = Message {
             term: self.term,

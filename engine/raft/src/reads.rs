@@ -35,8 +35,8 @@ pub(crate) struct Reads {
 }
 
 impl Hash for Reads {
-    /// Hashes the state with rounds relative to the current one, so that the model checker merges
-    /// states that differ only in their number.
+    /// Hashes the state with round numbers relative to the current round, so that the model checker merges states that
+    /// differ only in absolute round numbers.
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.wanted, self.waiting.len()).hash(state);
         for waiting in &self.waiting {

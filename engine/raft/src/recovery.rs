@@ -10,12 +10,13 @@
 //! | term or vote | none | it has all entries, and a later entry is committed without it |
 //! | not known yet | none | it has confirmed that nothing is lost |
 //!
-//! After a lost vote, the replica waits for the commit of an entry that the leader proposed after
-//! learning of the loss. The forgotten vote can only help a candidate from before that proposal, whose
-//! log lacks the entry. The voters that store the entry form a commit quorum without the damaged
-//! replica. They refuse that candidate, and the remaining voters are too few to elect it. A majority is
-//! enough to block the candidate. If the commit quorum is larger than a majority, a damaged replica
-//! with a repaired log may therefore supply one of the further copies.
+//! After a lost vote, the replica waits for the commit of an entry that the leader proposed after learning of the loss.
+//! The forgotten vote can only help a candidate that campaigned before that proposal, and such a candidate's log lacks
+//! the entry. The voters that store the entry form a commit quorum without the damaged replica. They refuse that
+//! candidate, and the remaining voters are too few to elect it.
+//!
+//! A majority is enough to block the candidate. So if the commit quorum is larger than a majority, a damaged replica
+//! with a repaired log may count towards the part of the quorum beyond that majority.
 //!
 //! If every replica has lost different entries, none can lead. A replica that knows where its log
 //! ended then fetches the missing entries from the others, one at a time ([`Raft::refill`]). It is
@@ -36,19 +37,20 @@ pub(crate) struct Recovery {
     whole_at: Option<Index>,
     /// The index that must be applied before lost votes count as repaired.
     applied_min: Index,
-    /// The index up to which the log was known to match the leader's when the leader first declared
-    /// this log repaired. Any later entry was proposed after the leader knew of the loss.
+    /// The end of the log prefix that matched the leader's log at the moment when the leader first declared this
+    /// replica repaired. Any later entry was proposed after the leader knew of the loss.
     declared_repaired_at: Option<Index>,
     /// The last entry of the log before the loss, if that is known. An undamaged replica uses the field
     /// as a floor: a candidate's log must reach this entry to get the replica's vote.
     lost_end: Option<EntryId>,
-    /// The last entry of the present log that is known to have been in the log before the loss too.
+    /// The last entry of the present log that is known to have also been in the log before the loss.
     last_on_lost_timeline: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
-    /// True if no `Append` has matched since a loss was suspected. The log may lack entries that
-    /// the replica had acknowledged. Rejections therefore report damage, which makes the leader
-    /// probe below its match index.
+    /// True if no `Append` has passed the log consistency check since a loss was suspected. The log may lack entries
+    /// that the replica had acknowledged.
+    ///
+    /// Rejections therefore report damage, which makes the leader probe below its match index.
     pub(crate) is_unmatched: bool,
 }
 
@@ -89,10 +91,11 @@ impl Raft {
         }
     }
 
-    /// Lets a replica that runs on copied data vote again. The copy may lack the original's last vote
-    /// or last entries, so all members must first have reported their terms and log ends. `term` is the
-    /// highest of those terms, and `floor` the most up-to-date log end. The replica then votes only in
-    /// later terms, and only for a log that reaches `floor`.
+    /// Lets a replica that runs on copied data vote again. The copy may lack the original's last vote or last entries,
+    /// so all members must first have reported their terms and log ends.
+    ///
+    /// `term` is the highest of those terms, and `floor` the most up-to-date log end. The replica then votes only in
+    /// later terms, and only for a candidate whose log reaches `floor`.
     pub fn confirm_copy(&mut self, term: Term, floor: EntryId, now: Time) {
         self.now = self.now.max(now);
         if term > self.term {
@@ -116,12 +119,11 @@ impl Raft {
             && (self.recovery.lost_end).is_some_and(|floor| self.log.last_id() < floor)
     }
 
-    /// Accepts the permanent loss of all entries beyond `floor`, the end of the most up-to-date
-    /// surviving log, and continues in `term`.
+    /// Accepts the permanent loss of all entries beyond `floor`, and continues in `term`. `floor` is the end of the
+    /// most up-to-date surviving log.
     ///
-    /// A replica whose log reaches `floor` counts as undamaged afterwards. A damaged replica with a
-    /// shorter log counts as one that lost the entries up to `floor`, so it votes only for a
-    /// candidate that has them.
+    /// A replica whose log reaches `floor` counts as undamaged afterwards. A damaged replica with a shorter log counts
+    /// as one that lost the entries up to `floor`, so it votes only for a candidate that has those entries.
     pub fn accept_loss(&mut self, term: Term, floor: EntryId, now: Time) {
         self.now = self.now.max(now);
         let is_behind = self.log.last_id() < floor;
@@ -135,7 +137,7 @@ impl Raft {
             ..Recovery::default()
         };
         self.persist_hard_state_again();
-        // Until the loss was accepted, this replica lost every election. Reset the backoff, which would
+        // Until the loss was accepted, this replica was defeated in every election. Reset the backoff, which would
         // delay the first election that the replica can win.
         self.election.closed(false);
         self.follow(term.max(self.term), None);
@@ -170,8 +172,8 @@ impl Raft {
         self.recovery.is_unconfirmed
     }
 
-    /// Records the entry with which the log ended before entries were lost. The replica then votes
-    /// as if it still had that log.
+    /// Records the last entry that the log had before entries were lost. The replica then votes as if it still had that
+    /// log.
     pub fn set_lost_end(&mut self, last: EntryId) {
         self.recovery.lost_end = Some(last);
     }
@@ -202,8 +204,8 @@ impl Raft {
             .max(self.recovery.lost_end.unwrap_or_default())
     }
 
-    /// Returns the entry with which the log ended before entries were lost, if that is known. The
-    /// replica has acknowledged nothing beyond it.
+    /// Returns the last entry that the log had before entries were lost, if that is known. The replica has acknowledged
+    /// nothing beyond it.
     #[must_use]
     pub fn lost_end(&self) -> Option<EntryId> {
         (self.recovery.lost_end).filter(|_| self.damage == Damage::Entries)
@@ -282,8 +284,8 @@ impl Raft {
         self.damage == Damage::None && !self.recovery.is_unconfirmed
     }
 
-    /// Returns whether the replica may vote. One that lost entries may vote if it knows where its
-    /// log ended, but only for candidates whose logs are at least as up to date as that.
+    /// Returns whether the replica may vote. A replica that lost entries may vote if it knows where its log ended. It
+    /// then votes only for candidates whose logs are at least as up to date as that end.
     pub(crate) fn may_vote(&self) -> bool {
         #[cfg(feature = "testing")]
         if self.is_mutant(crate::mutants::Mutant::DamagedVotes) {
@@ -334,8 +336,8 @@ impl Raft {
         }
     }
 
-    /// If the replica has lost its votes, keeps it marked as damaged until the index `applied` is
-    /// applied. The caller thus still sees the loss while applying the earlier entries.
+    /// Keeps a replica that has lost its votes marked as damaged until it has applied the index `applied`. The caller
+    /// thus still sees the loss while applying the earlier entries.
     pub fn delay_repair_until(&mut self, applied: Index) {
         self.recovery.applied_min = self.recovery.applied_min.max(applied);
     }

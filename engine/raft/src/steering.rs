@@ -21,7 +21,7 @@ use crate::requests::{MembershipChange, ReconfigureError};
 use crate::target::Target;
 use machine::ids::{Index, NodeId};
 
-/// The number of unsent entries below which a member counts as caught up.
+/// A member counts as caught up if fewer than this many entries remain to be sent to it.
 const LAG_MAX: u64 = 64;
 
 /// The next action that a leader must take to reach its group's target configuration.

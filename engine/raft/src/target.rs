@@ -40,9 +40,10 @@ pub enum Sizes {
     /// Every quorum is a majority of the voters.
     #[default]
     Majority,
-    /// While all voters keep up and the leader expects a benefit, a commit needs one voter fewer
-    /// than a majority, but at least two, and an election needs correspondingly more. Otherwise
-    /// every quorum is a majority.
+    /// The leader chooses the sizes. If all voters keep up and the leader expects a benefit, a commit needs
+    /// one voter fewer than a majority, but at least two.
+    ///
+    /// An election then needs correspondingly more voters. At other times every quorum is a majority.
     Auto,
     /// The operator has chosen the sizes.
     Fixed {
@@ -103,7 +104,7 @@ impl Target {
         found.map(|(_, address)| address.as_str())
     }
 
-    /// Checks that the target is valid in itself, regardless of a group's current configuration.
+    /// Checks that the target is internally consistent, regardless of a group's current configuration.
     pub fn check(&self) -> Result<(), TargetError> {
         self.quorum(false)?;
         self.check_lists(2 * MEMBERS_MAX)

@@ -224,9 +224,10 @@ impl TermLog {
             .map_or(self.last, |next| next.index.prev())
     }
 
-    /// Returns the last entry at or before `index` whose term is at most `term`, which is the last
-    /// point where two logs could match. With this hint, each rejected `Append` skips an entire
-    /// term (Raft paper, end of section 5.3).
+    /// Returns the last entry at or before `index` whose term is at most `term`. That entry is the last point where two
+    /// logs could match.
+    ///
+    /// With this hint, each rejected `Append` skips an entire term (Raft paper, end of section 5.3).
     #[must_use]
     pub(crate) fn last_not_after(&self, index: Index, term: Term) -> EntryId {
         let mut index = index.min(self.last);

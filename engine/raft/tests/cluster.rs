@@ -105,8 +105,8 @@ pub(crate) enum Task {
 pub(crate) struct Disk {
     /// A stored lower bound on the commit index, or 0 if there is none.
     pub(crate) commit: Index,
-    /// The kind of state that the disk has lost, which it remembers until the replica reports that
-    /// it has recovered.
+    /// The kind of state that the disk has lost. The disk keeps this mark until the replica reports that it has
+    /// recovered.
     pub(crate) damage: Damage,
     /// The last entry of the log before entries were lost, if that is known.
     pub(crate) lost_end: Option<EntryId>,

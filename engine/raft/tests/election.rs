@@ -22,7 +22,7 @@ fn the_first_rank_leads_at_first_start_quickly() {
     }
 }
 
-/// A connection delivers the messages of a whole partition together when the partition ends.
+/// When a partition ends, a connection delivers all the messages that were queued during the partition at once.
 #[test]
 fn a_backlog_of_pre_votes_does_not_repeat_the_entries_of_a_probe() {
     let mut cluster = Cluster::of(3);

@@ -6,9 +6,8 @@
 //!   the steps have produced.
 //! - Messages wait at their sender until its `Ready` event, which also makes its state durable. A
 //!   restart returns to that state.
-//! - After each line, the checker verifies election safety, log matching, agreement on committed
-//!   entries, and leader completeness. It also verifies that a leader's committed entries are
-//!   durable on it.
+//! - After each line, the checker verifies election safety, log matching, agreement on committed entries, and leader
+//!   completeness. It also verifies that a leader's committed entries are durable on that leader.
 //! - Steps that Quorate's traces never contain, such as heartbeats and configuration changes, are
 //!   refused.
 
@@ -235,8 +234,8 @@ impl Spec {
         self.agrees(id, event)
     }
 
-    /// Checks a `BecomeFollower` event, which either follows from the message just received or is a
-    /// voluntary step down.
+    /// Checks a `BecomeFollower` event, which is either caused by the message just received, or records that the server
+    /// stepped down voluntarily.
     fn become_follower(&mut self, id: &str, event: &Value) -> Result<(), String> {
         let before = self.server(id).before.clone();
         let term = number(&event["state"], "term")?;

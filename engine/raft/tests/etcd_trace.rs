@@ -40,8 +40,8 @@ pub(crate) struct Traced {
     pub(crate) lines: Vec<Value>,
     /// The last index sent on a connection, by sender and receiver.
     sent: BTreeMap<(NodeId, NodeId), u64>,
-    /// The trace's name and form of each packet in flight, by serial number, or `None` if etcd has
-    /// no such message.
+    /// The event name and the etcd message for each packet in flight, keyed by the packet's serial number. The value is
+    /// `None` if etcd has no such message.
     translated: BTreeMap<u64, Option<(&'static str, Value)>>,
     conf: Vec<String>,
 }
@@ -323,9 +323,9 @@ impl Traced {
 
     /// Returns whether the specification can express this arrival.
     ///
-    /// It cannot if the message has no equivalent in etcd and brings a new term. Nor can it if a voter
-    /// refuses a candidate only because it already follows a leader of that term: etcd's and Quorate's
-    /// voters remember their leader, but the specification's do not.
+    /// There are two exceptions. The first is a message that has no equivalent in etcd and brings a new term. The
+    /// second is a vote request that a voter refuses only because it already follows a leader of that term. Voters in
+    /// etcd and Quorate remember their leader, but voters in the specification do not.
     fn is_expressible(&self, to: NodeId, message: &Message, from: NodeId) -> bool {
         let raft = self.cluster.raft(to.0);
         match message.body {

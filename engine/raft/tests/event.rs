@@ -1,6 +1,6 @@
 //! The events of a fault schedule, and their decoding from arbitrary bytes.
 
-/// One event of a schedule. Its numbers select a node or a packet, modulo the number that exist.
+/// One event of a schedule. Each of its numbers selects a node or a packet, modulo the count of nodes or packets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Deliver(u16),

@@ -1,8 +1,7 @@
 //! A model checker that drives the real Raft code of small groups through every order of events.
 //!
-//! - Nodes exchange messages in rounds between two of them, and messages to other nodes are lost.
-//!   Any round may be left out, which covers message loss and partitions. Disk writes may lag
-//!   behind and be lost in a crash.
+//! - In each *round*, two nodes exchange messages, and their messages to other nodes are lost. Any round may be left
+//!   out, which covers message loss and partitions. Disk writes may lag behind and be lost in a crash.
 //! - A state consists of the replicas, their disks, and the history of committed entries. States
 //!   that differ only in clocks and counters are merged.
 //! - All invariants are checked in every state. The search must find no violation in the real code,
@@ -52,13 +51,13 @@ struct Node {
     /// The reads in progress, each with the highest index that was committed on any node when it
     /// began.
     reads: Vec<(ReadId, Index)>,
-    /// The kind of durable state that the node has lost, which it remembers across restarts.
+    /// The kind of durable state that the node has lost. The node remembers the loss across restarts.
     damage: Damage,
     /// The last entry of the log before entries were lost, if that is known.
     lost_end: Option<EntryId>,
 }
 
-/// One state of the group, with the counts of events that the model limits.
+/// One state of the group. It includes counters for the kinds of events whose number the model limits.
 #[derive(Clone, Debug)]
 struct World {
     nodes: Vec<Node>,
@@ -724,7 +723,7 @@ fn entries_of_old_terms() {
 #[test]
 fn a_late_completion_acknowledges_nothing() {
     let events = [
-        // Node 0 leads term 1; its first entry is durable at node 2 alone, and no node knows that.
+        // Node 0 leads term 1; its first entry is durable only at node 2, and no node knows that.
         Event::Campaign(0),
         Event::Complete(0),
         Event::Round(0, 2, false),
@@ -766,9 +765,10 @@ fn a_late_completion_acknowledges_nothing() {
     println!("{:?}: caught: {wrong}", Mutant::StaleAcknowledgement);
 }
 
-/// A leader sends its commit index in an empty append, after an entry that both logs contain. The
-/// follower's later entries come from an earlier leader, so it must not commit them. The schedule
-/// that leads here is too long for the search.
+/// A leader sends its commit index in an empty append whose `prev` entry is in both logs. The follower's later entries
+/// come from an earlier leader, so it must not commit them.
+///
+/// The schedule that leads here is too long for the search.
 #[test]
 fn a_commit_index_vouches_for_no_more_than_was_compared() {
     let run = |mutant: Option<Mutant>| {
@@ -867,8 +867,8 @@ fn damaged_replicas_do_not_vote() {
     caught(Mutant::DamagedVotes, &losses(3));
 }
 
-/// Two replicas lost entries and know where their logs ended: together they elect only a candidate
-/// that has those entries.
+/// Two replicas have lost entries and know where their logs ended. Their votes must elect only a candidate that has the
+/// lost entries.
 #[test]
 #[ignore = "slow"]
 fn whoever_knows_where_its_log_ended_votes_as_that_log_would() {

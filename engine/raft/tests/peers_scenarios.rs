@@ -1,8 +1,8 @@
 //! Runs the interaction scenarios of etcd-raft on Quorate's simulated group, and compares the
 //! outcomes.
 //!
-//! - The text that etcd prints is not compared. Instead, *facts* extracted from it are: the entries
-//!   that each node applied, roles and terms, configurations, logs, and match indexes.
+//! - The test does not compare the text that etcd prints. It compares *facts* that are extracted from that text: the
+//!   entries that each node applied, roles and terms, configurations, logs, and match indexes.
 //! - Facts are compared when the group is idle, which is after a `stabilize` command.
 //! - All invariants are checked after every step.
 //! - Facts that differ because Quorate's rules differ by design are listed with the reason.

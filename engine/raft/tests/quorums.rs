@@ -26,8 +26,8 @@ fn sizes(voters: usize) -> Vec<Quorum> {
     found
 }
 
-/// The voters of two configurations, as the numbers that are only in the first, in both, and only
-/// in the second.
+/// The voters of two configurations, described by three counts: the voters only in the first configuration, those in
+/// both, and those only in the second.
 #[derive(Clone, Copy, Debug)]
 struct Sets {
     first: usize,
@@ -114,9 +114,10 @@ fn reads(membership: &Membership, mask: u32) -> bool {
     membership.is_read_quorum(holds(mask))
 }
 
-/// Returns whether the two configurations' quorums intersect: no subset in `picks` is a quorum of
-/// one while its complement is a conflicting quorum of the other. Elections conflict with elections
-/// and commits, and commits conflict with reads.
+/// Returns whether the quorums of the two configurations intersect.
+///
+/// They do not if a subset in `picks` is a quorum of one configuration, and its complement is a conflicting quorum of
+/// the other. Elections conflict with elections and commits, and commits conflict with reads.
 fn meet(one: &Membership, other: &Membership, picks: impl Iterator<Item = (u32, u32)>) -> bool {
     let mut picks = picks;
     picks.all(|(picked, left)| {
@@ -181,8 +182,8 @@ fn every_legal_change_of_up_to_seven_voters_keeps_quorums_that_meet() {
     assert!(steps > 500 && refused > 500 && joint > 10_000);
 }
 
-/// Compares commit indexes and election results with brute force, for every way in which up to
-/// seven voters can have one of three indexes or answers.
+/// Compares commit indexes and election results with a brute-force computation. It tries every assignment of three
+/// possible indexes or answers to up to seven voters.
 #[test]
 fn commits_and_polls_are_those_of_brute_force() {
     for voters in 1..=VOTERS {

@@ -404,8 +404,8 @@ pub(crate) fn check(name: &str) {
     assert!(shown == text, "{name} shows something else, see above");
 }
 
-/// Each scenario must begin with a comment that states its rule, because `docs/internals/architecture.md` refers
-/// to these as the list of rules.
+/// Each scenario must begin with a comment that states its rule, because `docs/internals/architecture.md` refers to
+/// these comments as the list of rules.
 #[test]
 fn every_scenario_begins_with_its_rule() {
     let scenarios = texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios"));

@@ -13,7 +13,7 @@ use raft::message::Message;
 use raft::raft::Raft;
 use raft::wire::decode;
 
-/// One replica of five; the test sends the messages of the others.
+/// One replica in a group of five. The test sends messages in the name of the other four.
 pub(crate) struct Stranded {
     raft: Raft,
     liveness: Liveness,

@@ -1,5 +1,4 @@
-//! A compression format for 128-byte rows that stores the bytes common to all rows of a block only
-//! once.
+//! A compression format for blocks of 128-byte rows. Bytes that are equal in all rows of a block are stored only once.
 //!
 //! The transfers of one batch differ in their ids, accounts and amounts, and most other bytes are
 //! zero. A block holds up to [`BLOCK_ROWS`] rows, and treats each row as 16 words of 8 bytes:
@@ -272,8 +271,7 @@ impl<'a> Block<'a> {
         HEADER_BYTES + self.rows * self.spans.stride
     }
 
-    /// Returns a row in which every bit is set that any of the block's rows may have. It reads only
-    /// the header.
+    /// Returns a mask of the bits that may be set in any of the block's rows. It reads only the header.
     #[must_use]
     pub fn possible_bits(&self) -> Row {
         let mut row = *self.template;

@@ -63,9 +63,9 @@ pub fn is_wide() -> bool {
     false
 }
 
-/// Hides a loop's item from the optimizer, so that it vectorizes the work within each item.
-/// Otherwise it would vectorize across items with gather instructions, which takes four times as
-/// long.
+/// Hides a loop's item from the optimizer, so that the compiler vectorizes the work within each item.
+///
+/// Otherwise the compiler would vectorize across items with gather instructions, which takes four times as long.
 #[inline(always)]
 pub const fn alone<T>(item: &T) -> &T {
     core::hint::black_box(item)

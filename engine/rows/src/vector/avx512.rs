@@ -1,4 +1,4 @@
-//! Packs rows and encodes varints with the AVX-512 instructions that compress and expand bytes.
+//! Packs rows and encodes varints with the AVX-512 byte compress and expand instructions.
 //!
 //! One such instruction does the work of up to eight loads, shifts and stores. Each function gives
 //! the same bytes as the portable code that its caller runs on other processors.
