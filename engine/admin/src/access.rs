@@ -4,8 +4,8 @@
 //! - The `Host` header must be an IP address, `localhost` or a configured name. This prevents DNS
 //!   rebinding, in which a foreign web page points its own name at the loopback address to read the
 //!   port. A request that carries the token needs no such check.
-//! - Without a token, the port admits only the node's local users, and a proxy only if host names are
-//!   configured. With a token, another machine needs TLS unless the network is trusted.
+//! - Without a token, the port admits only the node's local users. It admits requests through a proxy only if host
+//!   names are configured. With a token, another machine must use TLS unless the network is trusted.
 //! - Everybody may ask for `/live` and `/ready`.
 
 use std::net::IpAddr;
@@ -147,7 +147,7 @@ impl Access {
         let is_forwarded = PROXY_HEADERS.iter().any(|name| header(name).is_some());
         match self.token {
             _ if matches!(path, "/live" | "/ready") => {}
-            // This refusal is not a 401, after which a browser would ask for the token.
+            // This refusal is not a 401, because a 401 would make a browser ask for the token.
             _ if sender == Sender::InClear => return Err(IN_CLEAR),
             None if sender == Sender::Stranger => return Err(STRANGER),
             None if is_forwarded && self.names.is_empty() => return Err(FORWARDED),

@@ -33,9 +33,11 @@ impl Backup {
         Self::deserialize(beside.get("backup")?).ok()
     }
 
-    /// Returns the most up-to-date report. The one with the newest restore point wins, because a node
-    /// that used to make the backup may be cut off. On a tie the node that makes the backup wins,
-    /// because the others only have copies of its state.
+    /// Returns the most up-to-date of the nodes' reports.
+    ///
+    /// The report with the newest restore point wins, because a node that used to make the backup may be cut off. On a
+    /// tie, the report of the node that makes the backup wins, because the other nodes only have copies of that node's
+    /// state.
     pub(crate) fn best(reports: impl Iterator<Item = Self>) -> Option<Self> {
         reports.max_by_key(|one| (one.newest_ns, one.is_maker, std::cmp::Reverse(one.age_ns)))
     }

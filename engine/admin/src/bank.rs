@@ -69,7 +69,7 @@ pub fn open_payments(region: &RegionView) -> Option<String> {
     })
 }
 
-/// Lists the different values that a region's nodes have reported, such as their sites.
+/// Lists the distinct values of one property, such as the site, that a region's nodes have reported.
 #[must_use]
 pub fn of_nodes(
     region: &RegionView,

@@ -30,8 +30,8 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Creates a value from a description of the failure. `other_cluster` is the node's cluster if
-    /// the node answered that it belongs to a different one.
+    /// Creates a value from a description of the failure. If the node answered that it belongs to a different cluster,
+    /// `other_cluster` is that cluster's id.
     #[must_use]
     pub const fn new(text: String, other_cluster: Option<u64>) -> Self {
         Self {
@@ -92,7 +92,8 @@ impl Page {
         self.document.next
     }
 
-    /// Adds a trouble that the caller has detected, such as another core that does not answer.
+    /// Adds a trouble (a lasting health problem) that the caller has detected, such as another core that does not
+    /// answer.
     pub fn add_trouble(&mut self, trouble: Trouble) {
         self.document.troubles.push(trouble);
     }
@@ -107,7 +108,7 @@ enum Verdict {
     Degraded,
     /// At least one group cannot write.
     Unavailable,
-    /// Too few nodes have answered to decide, and the others may be running.
+    /// Too few nodes have answered for a verdict, and the silent nodes may still be running.
     #[default]
     Unknown,
 }
@@ -151,8 +152,8 @@ impl Cluster {
         self.healthy
     }
 
-    /// Returns whether the cluster is healthy apart from its object store, its backup, missing keys and other
-    /// regions.
+    /// Returns whether the cluster is healthy if four kinds of problems are ignored: those with the object store, the
+    /// backup, missing keys and other regions.
     #[must_use]
     pub const fn is_replicated(&self) -> bool {
         self.replicated
@@ -316,8 +317,8 @@ fn newest_leaders<'a>(pages: impl Iterator<Item = &'a Page>) -> BTreeMap<u64, (u
     leaders
 }
 
-/// Returns whether all copies of all groups are writable, and the lowest number of writable
-/// voters that any group has beyond its quorum. The latter is `None` if a group lacks a quorum.
+/// Returns two values: whether all replicas of all groups are writable, and the fewest writable voters that any group
+/// has beyond its quorum. The second value is `None` if a group lacks a quorum.
 fn redundancy<'a>(
     pages: impl Iterator<Item = &'a Page>,
     groups: u64,
@@ -376,8 +377,8 @@ fn unseen(answers: &[Answered]) -> BTreeSet<u32> {
         .collect()
 }
 
-/// Returns the groups whose leader may be a node that has not answered: their followers name such a
-/// node, or no answer mentions the group.
+/// Returns the groups that may be led by a node that has not answered. Either the group's followers name such a node as
+/// their leader, or no answer mentions the group.
 fn led_elsewhere(answers: &[Answered], unseen: &BTreeSet<u32>, groups: u64) -> BTreeSet<u64> {
     if unseen.is_empty() {
         return BTreeSet::new();

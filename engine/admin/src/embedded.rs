@@ -19,8 +19,10 @@ pub struct AdminPort {
 }
 
 impl AdminPort {
-    /// Opens the port, and returns the builder with a monitor for each start of the node. The builder must
-    /// have its security settings already. The node's log lines then go to standard error and to the console.
+    /// Opens the port, and returns the builder, which now attaches a monitor each time the node starts.
+    ///
+    /// The builder must have its security settings already. The node's log lines then go to standard error and to the
+    /// console.
     ///
     /// # Errors
     /// Fails if the address cannot be bound, or if other machines can reach it and the profile has no token.

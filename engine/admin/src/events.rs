@@ -135,7 +135,7 @@ struct State {
     format: Format,
     node: Option<u32>,
     is_detached: bool,
-    /// The lines that wait for the writer thread. The first stays in the queue while it is written.
+    /// The lines that wait for the writer thread. A line stays at the front of the queue while it is being written.
     queue: VecDeque<String>,
     recent: VecDeque<Line>,
     dropped: u64,
@@ -172,8 +172,10 @@ pub fn say(level: Level, event: &'static str, message: String) {
     take(Line::new(level, event, message));
 }
 
-/// Writes the report of an error that ends the process or one of its threads, at once and whatever the
-/// log level is. In JSON the report is one event, and in other formats its line breaks are kept.
+/// Writes the report of an error that ends the process or one of its threads.
+///
+/// The report is written at once, whatever the log level is. In JSON the report is one event, and in other formats its
+/// line breaks are kept.
 pub fn say_last(report: &str) {
     let (format, node) = {
         let state = lock(&STATE);

@@ -5,8 +5,8 @@
 //!   briefly, so silent connections cannot keep it waiting, however many there are.
 //! - One file descriptor is kept in reserve, so that the port still answers, and can report the
 //!   cause, when the process has run out of them.
-//! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live`
-//!   and `/ready` are exempt from that limit, and so is `/profile`, of which only one runs at a time.
+//! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live` and `/ready` are
+//!   exempt from that limit, and so is `/profile`. Only one profile is taken at a time.
 //! - The port of a node with TLS speaks HTTP and HTTPS, so that a health probe needs no TLS.
 
 use std::collections::VecDeque;
@@ -47,8 +47,8 @@ use crate::{SECOND, lock};
 const CONNECTIONS_MAX: usize = 256;
 /// The length of the kernel's accept queue. A probe that finds it full loses at least a second.
 const BACKLOG: i32 = 4096;
-/// The server pauses after every `BURST` connections. That limits their rate, and lets it answer a
-/// request long before newer connections can replace it.
+/// The server pauses after every `BURST` connections. The pause limits the rate of connections, so the server can
+/// answer a request long before newer connections can evict that request's connection.
 const BURST: usize = 16;
 const PAUSE: Duration = Duration::from_millis(5);
 /// The timeouts for reading the head of a request and for writing the response.
@@ -56,8 +56,8 @@ const READ_LIMIT: Duration = Duration::from_secs(5);
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
 /// The time for which one connection may use the reserved descriptor.
 const RESERVE_LIMIT: Duration = Duration::from_secs(1);
-/// The rate limit: one nanosecond of processor time costs `PRICE` nanoseconds of elapsed time, and
-/// up to `CREDIT_NS` may be spent in advance.
+/// The rate limit. For each nanosecond of processor time that the port uses, `PRICE` nanoseconds must elapse. Up to
+/// `CREDIT_NS` may be spent in advance.
 const PRICE: u64 = 50;
 const CREDIT_NS: u64 = 5 * SECOND;
 
@@ -97,11 +97,12 @@ struct Port {
     budgets: Budgets,
     tls: Option<Tls>,
     trusts_network: bool,
-    /// The check of local users. A port beyond the loopback needs none, because it has a token.
+    /// Checks which local user has connected. A port that other machines can reach needs no such check, because it
+    /// requires a token.
     users: Option<UserChecker>,
 }
 
-/// Starts the server thread, which runs until the state is closed.
+/// Starts the server thread, which runs until the shared `State` is marked as closed.
 pub(crate) fn start(
     listener: std::net::TcpListener,
     state: Arc<State>,

@@ -11,8 +11,9 @@ const DIRECTIONS: u32 = 24;
 /// The free space around a label or a point.
 const GAP: f64 = 3.0;
 
-/// Returns the centre of each label, which is given by its point and its size. A label gets the free
-/// position that is nearest to its point within a frame of this size, or `None` if the frame is full.
+/// Returns the centre of each label. Each input is the point that the label names, and the label's size.
+///
+/// A label gets the free position within `frame` that is nearest to its point, or `None` if the frame is full.
 #[must_use]
 pub fn place(labels: &[(Point, Point)], frame: Point) -> Vec<Option<Point>> {
     let mut taken = Vec::from_iter(labels.iter().map(|(point, _)| (*point, (GAP, GAP))));

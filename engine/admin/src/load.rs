@@ -18,8 +18,8 @@ pub(crate) fn of_summary(summary: &Value) -> Vec<CoreLoad> {
     Vec::deserialize(&summary[KEY]).unwrap_or_default()
 }
 
-/// The load of the nodes that have reported one. Idle groups and ledgers are omitted, and the
-/// busiest come first.
+/// The load of the nodes that have reported their load. Idle groups and ledgers are omitted, and the busiest come
+/// first.
 #[derive(Debug, Default, Serialize)]
 pub struct ClusterLoad {
     /// The load of each node.
@@ -219,8 +219,8 @@ impl NodeLoad {
 }
 
 impl GroupLoad {
-    /// Combines the replicas of one group, each with its node. It takes medians, because a replica that
-    /// is catching up works faster than its group.
+    /// Combines the loads of one group's replicas, each paired with its node's id. The result has the medians, because
+    /// a replica that is catching up works faster than the rest of its group.
     fn of(replicas: &[(u32, ReplicaLoad)]) -> Self {
         let median = |of: fn(&ReplicaLoad) -> f64| {
             let mut values = Vec::from_iter(replicas.iter().map(|(_, one)| of(one)));

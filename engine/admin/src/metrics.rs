@@ -30,7 +30,7 @@ type Metric = (
 
 const HISTOGRAM: &str = "quorate_stage_seconds";
 
-/// The beginnings of the names of the metrics that only the built-in ledger has.
+/// The name prefixes of the metrics that only the built-in ledger has.
 const OF_LEDGER: [&str; 5] = [
     "quorate_transfers",
     "quorate_ledger",
@@ -327,8 +327,8 @@ fn resident_bytes() -> Option<u64> {
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// Returns the number of open file descriptors. Since Linux 6.2 that is the size of
-/// `/proc/self/fd`, which avoids listing the folder, a slow step with many connections.
+/// Returns the number of open file descriptors. Since Linux 6.2, the size of `/proc/self/fd` gives that number. This
+/// avoids listing the folder, which is slow with many connections.
 pub(crate) fn open_files() -> Option<u64> {
     match fs::metadata("/proc/self/fd").ok()?.len() {
         0 => match fs::read_dir("/proc/self/fd") {

@@ -87,7 +87,7 @@ impl Peers {
     }
 }
 
-/// Starts the thread that fetches summaries, which runs until the state is closed.
+/// Starts the thread that fetches summaries. The thread runs until the shared `State` is marked as closed.
 pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -> io::Result<()> {
     spawn("summaries", move || {
         let mut open: BTreeMap<u32, ClientConnection> = BTreeMap::new();
@@ -108,7 +108,7 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
                     )
                 };
                 let mut connection = open.remove(&node).or_else(new)?;
-                // Request the page after the last group, which has the summary and no groups.
+                // Request the page that begins after the last group. That page has the summary and no groups.
                 connection
                     .ask(&InspectHead {
                         id: 0,

@@ -33,7 +33,7 @@ pub(crate) struct NodeReading {
     pub(crate) tables: BTreeMap<&'static str, Table>,
     /// The space on the log's disk. Space that is reserved for root does not count, as with `df`.
     pub(crate) disk: Space,
-    /// The used size and the size limit of the fullest core's log.
+    /// The size and the size limit of the fullest log among the cores' logs.
     pub(crate) log: Space,
     /// The number of files that are mapped into memory. `mappings_max` is `vm.max_map_count`.
     pub(crate) mappings: u64,
@@ -124,7 +124,7 @@ pub(crate) struct Groups {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Table {
     pub(crate) rows: u64,
-    /// The used fraction of this table's limit in the group where it is fullest.
+    /// The used fraction of this table's limit, in the group where that fraction is highest.
     pub(crate) used_ratio: f64,
 }
 

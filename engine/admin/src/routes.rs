@@ -108,8 +108,9 @@ pub(crate) async fn profile(request: &Request<'_>) -> Response {
     }
 }
 
-/// Returns the node's histograms since its start, or those of the seconds that the request names, as an interval
-/// log. Also returns the nanoseconds of processor time that this has cost.
+/// Returns the node's histograms as an interval log, and the nanoseconds of processor time that the work took.
+///
+/// The histograms cover the time since the node started, or the number of seconds that the request names.
 pub(crate) async fn histograms(request: &Request<'_>, state: &State) -> (Response, u64) {
     static READERS: Semaphore = Semaphore::const_new(4);
     let duration = match seconds(request) {

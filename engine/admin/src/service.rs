@@ -41,7 +41,7 @@ pub struct Profile {
     pub access: Access,
     /// The key, value and source of each setting that the operator has given.
     pub settings: Vec<[String; 3]>,
-    /// The reason why the last reload of the settings file did not take full effect, if it did not.
+    /// If the last reload of the settings file did not take full effect, this is the reason.
     pub not_taken: Option<String>,
 }
 
@@ -111,7 +111,7 @@ impl Admin {
         let _ = lock(&self.0.port_thread).take().map(JoinHandle::join);
     }
 
-    /// Resets the health state and returns a new monitor. Call it for each start of the node.
+    /// Resets the health state and returns a new monitor. Call it each time the node starts.
     pub fn monitor(&self) -> (Monitor, Reloader) {
         let (new, reloader) = Monitor::new(events::of_engine);
         let (mut monitor, mut watch) = (lock(&self.0.monitor), lock(&self.0.watch));
@@ -142,7 +142,7 @@ impl Admin {
         change(&mut lock(&self.0.watch).profile);
     }
 
-    /// Publishes a problem with the tokens or the certificate of the HTTP API, or clears it.
+    /// Publishes or clears a problem with the HTTP API's tokens or certificate.
     pub fn report_api(&self, causes: &[String], is_failure: bool) {
         let fix = "mend the named file or server, which the node reads again by itself; a restart would lose what it still has";
         let warning = Trouble::warning(kinds::API_CREDENTIALS, causes.join("; "), fix);

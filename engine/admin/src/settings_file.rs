@@ -14,8 +14,8 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The maximum size of a settings file without its comment lines. Parsing the remaining lines takes up
 /// to a thousand times their size in memory.
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
-/// The maximum length of a key, including the names of its enclosing TOML tables, which each entry
-/// repeats.
+/// The maximum length of a key, including the names of its enclosing TOML tables. Every entry of a table repeats those
+/// names.
 const KEY_BYTES_MAX: usize = 100;
 
 /// One setting in the file.

@@ -1,9 +1,9 @@
 //! Names a node's slowest requests, and exports them in Chrome's Trace Event Format, which Perfetto and
 //! `chrome://tracing` read.
 //!
-//! Each request appears as a process with a track for its stages. A request to a core, unlike one to
-//! the gateway or the HTTP API, has further tracks with what that core did meanwhile, and when it did not run. All requests
-//! begin at the time 0, so that they can be compared.
+//! Each request appears as a process with a track for its stages. A request to a core has further tracks, which show
+//! what the core did meanwhile and when it did not run. A request to the gateway or the HTTP API has no such tracks.
+//! All requests begin at the time 0, so that they can be compared.
 
 use node::config::clock::SystemClock;
 use node::monitor::Monitor;
@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::words::{display_nanos, timestamp};
 
-/// The words for the time in which a core had work but did not run.
+/// The label for the time in which a core had work but did not run.
 const NOT_RUNNING: &str = "not running";
 
 /// Returns the name of a request's operation, or its number if neither the application nor the core knows it.

@@ -1,8 +1,8 @@
 //! Detects the troubles (lasting health problems) of one node. The engine reports some itself. This
 //! module adds those that show only over time or outside the cores, such as a disk that is filling up.
 //!
-//! Every threshold is defined once, here or in the engine. The Prometheus alerts have none of their
-//! own, and only read `quorate_troubles`.
+//! Every threshold is defined once, here or in the engine. The Prometheus alerts have no thresholds of their own, and
+//! only read `quorate_troubles`.
 
 use node::monitor::{STAGES, Stage, Trouble};
 

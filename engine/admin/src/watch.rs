@@ -1,5 +1,5 @@
-//! The *watch* takes a reading of the node every second, keeps the recent values, and derives the
-//! node's health from it.
+//! The *watch* takes a reading of the node every second, keeps the recent values, and derives the node's health from
+//! them.
 //!
 //! - The watch reads no clock. The caller passes the time, so tests can simulate it.
 //! - A node counts as live unless a core is stuck, because a restart helps neither against lost
@@ -265,8 +265,8 @@ impl Watch {
             .or_else(|| refuses_clients.then(refuses))
     }
 
-    /// Describes a disk that has completed no write for [`STUCK_NS`]. A lagging follower on such a disk
-    /// gets no entries, so it cannot notice that its group is stalled.
+    /// Describes a disk that has completed no write for [`STUCK_NS`]. A lagging follower on such a disk gets no
+    /// entries, so the follower's own check for a stalled group would not fire.
     fn hanging_disk(&self) -> Option<String> {
         let troubles = self.reading.troubles.iter();
         let slow = troubles.filter(|trouble| trouble.what == kinds::DISK_SLOW);
@@ -281,7 +281,7 @@ impl Watch {
         troubles.find(|trouble| trouble.what == kinds::NOT_FOUNDED)
     }
 
-    /// Returns why the node does not take part in the cluster, whatever the state of its groups.
+    /// If the node does not take part in the cluster, returns the reason. The state of its groups is not considered.
     fn absent(&self) -> Option<String> {
         let ((has_majority, lasted), (behind, leaderless)) =
             (self.majority, self.reading.groups.catching_up);
@@ -387,7 +387,7 @@ impl Watch {
     }
 }
 
-/// Returns the rate of a counter, given its values before and after this many nanoseconds.
+/// Returns the rate of a counter, given its values at the start and at the end of an interval of `nanos` nanoseconds.
 fn per_second(counts: [u64; 2], nanos: u64) -> u64 {
     (ratio(counts[1].saturating_sub(counts[0]), nanos) * SECOND as f64).round() as u64
 }

@@ -77,8 +77,7 @@ pub fn printable_lines(text: &str) -> String {
     })
 }
 
-/// Escapes the control characters that JSON allows in its strings. The document's value stays the
-/// same.
+/// Escapes the control characters that JSON permits unescaped in strings. The document's value stays the same.
 pub fn printable_json(json: &str) -> String {
     escaped(json, &['\n'], |letter| {
         format!("\\u{:04x}", u32::from(letter))

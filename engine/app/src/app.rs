@@ -1,4 +1,4 @@
-//! The trait with an application's rules.
+//! The trait that an application implements to define its rules.
 
 use rkyv::Archived;
 
@@ -15,8 +15,8 @@ use crate::view::{Unavailable, View};
 /// records must therefore depend on nothing else: not on a clock, a random number, a file or the order of a hash
 /// table. [`TestKit`](crate::TestKit) looks for such dependencies.
 pub trait App: State + Default {
-    /// The application's name, of 1 to 64 visible ASCII characters. Folders, clusters and backups of another name
-    /// are refused.
+    /// The application's name, of 1 to 64 visible ASCII characters. A node refuses folders, clusters and backups that
+    /// belong to an application with another name.
     const NAME: &'static str;
     /// The version of the rules and the types. Raise it whenever a command would have another effect than before, or
     /// a type changes, and name the old rules in [`App::previous`].
@@ -35,7 +35,8 @@ pub trait App: State + Default {
     /// An item of the journal, or `()`.
     type Record: Archivable;
 
-    /// Executes a command that is durable on a quorum, once. There is no rollback, so check before you change.
+    /// Executes a command exactly once, after it is durable on a quorum. There is no rollback, so make all checks
+    /// before you change the state.
     ///
     /// A panic stops the node before anybody sees the half-changed state.
     fn apply(
@@ -44,7 +45,7 @@ pub trait App: State + Default {
         command: &Archived<Self::Command>,
     ) -> Self::Reply;
 
-    /// Answers a query from a state that has every acknowledged command.
+    /// Answers a query from a state that reflects every acknowledged command.
     ///
     /// # Errors
     /// Passes on the error of a read of the journal. The query runs again when the records have been fetched.
@@ -55,7 +56,7 @@ pub trait App: State + Default {
     ) -> Result<Self::Answer, Unavailable>;
 
     /// Refuses a command that is wrong in any state, before it costs a log entry. The client and the leader both call
-    /// it. The commands of timers are not checked.
+    /// this function. The commands of timers are not checked.
     ///
     /// # Errors
     /// Returns the reason, which the caller gets as [`Error::Invalid`](crate::Error::Invalid).
@@ -76,13 +77,15 @@ pub trait App: State + Default {
         None
     }
 
-    /// Returns the name under which a command is measured. One that is not in [`App::OPERATIONS`] counts as `command`.
+    /// Returns the name under which a command appears in the metrics. A name that is not in [`App::OPERATIONS`] counts
+    /// as `command`.
     fn command_name(command: &Archived<Self::Command>) -> &'static str {
         let _ = command;
         "command"
     }
 
-    /// Returns the name under which a query is measured. One that is not in [`App::OPERATIONS`] counts as `query`.
+    /// Returns the name under which a query appears in the metrics. A name that is not in [`App::OPERATIONS`] counts as
+    /// `query`.
     fn query_name(query: &Archived<Self::Query>) -> &'static str {
         let _ = query;
         "query"

@@ -32,16 +32,18 @@ use crate::versions::Versions;
 use crate::view::Sources;
 use crate::wire::{COMMANDS, FIRE_TIMERS, GET_TAGS, Outcome, QUERIES, Tag, Tags, UPGRADE};
 
-/// The most bytes of the reply to a query.
+/// The maximum size of the reply to a query.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The most timers that fire in an entry of their own, so that the core serves its other groups in between.
+/// The maximum number of timers that fire in one log entry without a command. The limit lets the core serve its other
+/// groups between such entries.
 const TIMERS_AT_ONCE: usize = 1_024;
-/// The memory in which a machine that belongs to no node caches old records.
+/// The size of the cache of old records, for a state machine that runs outside a node.
 const OFFLINE_CACHE_BYTES: usize = 16 << 20;
 
 static CHAPTER_SIZE: OnceLock<ChapterSize> = OnceLock::new();
 
-/// Gives all later journals of this process chapters of 64 records, so that a test reaches old history in seconds.
+/// Makes all journals that this process creates from now on use chapters (the units in which records are sealed) of
+/// only 64 records, so that a test reaches old history in seconds.
 #[cfg(feature = "testing")]
 pub fn use_small_chapters() {
     CHAPTER_SIZE.get_or_init(|| ChapterSize::new(64, 1 << 20).expect("it is within the limits"));
@@ -66,7 +68,7 @@ impl Factory {
         }
     }
 
-    /// Returns an empty machine that belongs to no node.
+    /// Returns an empty state machine that runs outside a node.
     pub(crate) fn offline(&self) -> AppMachine {
         self.machine(PageCache::new(OFFLINE_CACHE_BYTES))
     }
@@ -156,7 +158,7 @@ impl AppMachine {
             self.fire_timers(TIMERS_AT_ONCE, reply);
             return Ok(Outcome::Done);
         }
-        // All due timers fire before the command, because it could otherwise spend something that has expired.
+        // All due timers fire first, because the command could otherwise spend something that has expired.
         let next_time = self.resources.timers.next_time();
         if next_time.is_some_and(|time| time <= self.resources.now) {
             self.fire_timers(usize::MAX, reply);
@@ -218,7 +220,7 @@ impl AppMachine {
         Ok(())
     }
 
-    /// Appends the reply to a read. Returns `None`, and appends nothing, while it waits for old records.
+    /// Appends the reply to a read. While the read waits for old records, this appends nothing and returns `None`.
     fn read(
         &self,
         operation: u8,
@@ -262,7 +264,7 @@ impl AppMachine {
         Some(())
     }
 
-    /// Restores the application's state from the loaded pieces.
+    /// Restores the application's state from the pieces of a snapshot that have been loaded.
     fn restore_rules(&mut self, tag: Tag, mut loading: Loading) -> Result<(), String> {
         let version = self.factory.versions.find(tag)?;
         let restored = caught(|| (version.restore)(&mut loading.state));
@@ -279,7 +281,7 @@ impl AppMachine {
     }
 }
 
-/// Runs the application's code, and returns the message of a panic.
+/// Runs the application's code. If the code panics, returns the panic's message as the error.
 fn caught<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| match panic.downcast::<String>() {
         Ok(message) => *message,

@@ -1,4 +1,4 @@
-//! The uses of an application's backup: the restore, the standby and the verification.
+//! Restores an application's backup, keeps a standby from it, or verifies it.
 
 #![expect(clippy::result_large_err, reason = "a restore returns once")]
 
@@ -25,10 +25,11 @@ impl<A: App> Host<A> {
         Self::restorer().restore(options, at, &|progress| progress.log())
     }
 
-    /// Keeps the folder as a standby, which applies every new restore point until it is [promoted](Standby::promote).
+    /// Runs a standby in the folder. The standby applies every new restore point until it is
+    /// [promoted](Standby::promote).
     ///
     /// # Errors
-    /// Fails at once if a restore with these options would. [`Standby::status`] shows later errors.
+    /// Fails at once if a restore with these options would fail. [`Standby::status`] shows later errors.
     pub fn standby(options: RestoreOptions) -> Result<Standby, RestoreFailure> {
         Self::restorer().standby(options)
     }

@@ -18,7 +18,8 @@ use crate::error::Error;
 use crate::pending::Pending;
 use crate::requests::{Router, result_of};
 
-/// How long [`Client::connect`] waits for a node to accept a connection, and again for its answer.
+/// How long [`Client::connect`] waits for a node to accept a connection. The same timeout then applies to the node's
+/// answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacity with which a request's buffer begins. Most requests fit into it.
 const REQUEST_BYTES: usize = 256;
@@ -83,7 +84,8 @@ impl<A: App> Client<A> {
         typed(route.map(|(group, operation)| self.calls.submit(group, operation, &payload)))
     }
 
-    /// Executes each command once, and those of one group in their order. Each has a result of its own.
+    /// Executes each command exactly once. Commands for the same group run in the given order. Each command has its own
+    /// result.
     pub fn submit_all(
         &self,
         commands: impl IntoIterator<Item: Borrow<A::Command>>,
@@ -116,7 +118,7 @@ impl<A: App> Client<A> {
         })
     }
 
-    /// Answers a query from a state that has every command that was acknowledged before this call.
+    /// Answers a query from a state that reflects every command that was acknowledged before this call.
     pub fn query(&self, query: impl Borrow<A::Query>) -> Pending<Result<A::Answer, Error>> {
         let mut payload = Vec::with_capacity(REQUEST_BYTES);
         let route = self.router.query::<A>(query.borrow(), &mut payload);

@@ -1,4 +1,4 @@
-//! The bound on an application's types, and their conversion to and from rkyv's archives.
+//! The trait bound for an application's types, and their conversion to and from rkyv's archives.
 
 use std::num::NonZeroUsize;
 
@@ -38,7 +38,7 @@ pub trait Codec: Archive + Sized {
     /// Appends the value's archive. Archives have no alignment, so they may begin at any offset.
     fn append_to(&self, bytes: &mut Vec<u8>);
 
-    /// Validates an archive whose pointers may be nested to this depth, and returns its root.
+    /// Validates an archive and returns its root. `depth_max` limits how deeply its pointers may be nested.
     fn access(bytes: &[u8], depth_max: Option<NonZeroUsize>) -> Option<&Self::Archived>;
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn encode<T: Archivable>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Returns the value in an archive that a node has written, or `None` if it has another type.
+/// Decodes an archive that a node has written. Returns `None` if the archive does not hold a `T`.
 pub(crate) fn decode<T: Archivable>(bytes: &[u8]) -> Option<T> {
     T::access(bytes, None).map(T::from_archived)
 }

@@ -81,7 +81,8 @@ impl<'a, A: App> Context<'a, A> {
         self.resources.place.has(key.into())
     }
 
-    /// Appends a record to the group's journal, and returns its position. Queries find it by that, and by each key.
+    /// Appends a record to the group's journal, and returns its position. Queries can find the record by its position
+    /// and by each of its keys.
     ///
     /// # Errors
     /// Appends nothing if the record and its keys exceed 512 KiB, or if it has more than 4,096 keys.
@@ -125,13 +126,12 @@ impl<'a, A: App> Context<'a, A> {
         resources.journal.append(keys, &resources.record)
     }
 
-    /// Makes the group apply `command` once at `time`, or as soon after it as the group has a leader. The reply is
-    /// dropped. The timer replaces any other with this name.
+    /// Makes the group apply `command` once at `time`, or later as soon as the group has a leader. The reply is
+    /// dropped. The timer replaces any other timer with this name.
     pub fn set_timer<'k>(&mut self, name: impl Into<Key<'k>>, time: u64, command: &A::Command) {
         let name: Key<'k> = name.into();
         self.resources.timers.set(Timer {
-            // The timer is set at least just after the present time, so that one that keeps setting itself cannot
-            // loop within one log entry.
+            // Clamp the time to just after now, so that a timer that keeps setting itself cannot loop within one entry.
             time: time.max(self.resources.now.saturating_add(1)),
             name: name.as_ref().to_vec(),
             command: encode(command),

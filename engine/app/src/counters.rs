@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The most names that a group counts. Further ones are ignored.
+/// The maximum number of counters in a group. Counters with further names are ignored.
 const NAMES_MAX: usize = 256;
 
 /// The counters of one group's replica since the process started. The core adds to them, and the monitor reads them.

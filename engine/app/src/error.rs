@@ -19,7 +19,7 @@ pub enum Error {
         "the cluster has several groups; give the request a key in `App::command_key` or `App::query_key`, or send it with `Client::in_group`"
     )]
     NoKey,
-    /// The chosen group does not exist, or the request's key belongs to another. Nothing was executed.
+    /// The chosen group does not exist, or the request's key belongs to another group. Nothing was executed.
     #[error("the group does not exist, or the request's key belongs to another group")]
     WrongGroup,
     /// The group runs another application, or another version of this one. Nothing was executed.
@@ -28,7 +28,7 @@ pub enum Error {
     /// The command **was executed**, but its reply exceeds 64 KiB, or the answer to a query exceeds 1 MiB.
     #[error("the request was executed, but its result is too large to be sent; return it in pages")]
     ReplyTooLarge,
-    /// The request **was executed**, but its result has another type than this client's.
+    /// The request **was executed**, but its result does not have the type that this client expects.
     #[error(
         "the request was executed, but the node has another type for its result; raise VERSION"
     )]
@@ -36,10 +36,10 @@ pub enum Error {
     /// `App::query` has panicked. The node goes on.
     #[error("the query has panicked; the node's standard error has the message")]
     QueryPanicked,
-    /// The query has met a record of a version that the node's program lacks.
+    /// The query has read a record from a version of the application that the node's program does not contain.
     #[error("a record is of a version that the node lacks; name that version in `App::previous`")]
     UnreadableRecord,
-    /// The records that the query needs are lost, damaged, or more than one query may read.
+    /// The records that the query needs are lost or damaged, or they exceed the limit on what one query may read.
     #[error(transparent)]
     Journal(ReadError),
     /// The node has refused the request, as when its disk is full. Nothing was executed.

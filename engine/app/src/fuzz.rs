@@ -65,7 +65,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-/// Applies an archive whether it is admitted or not, and returns whether it has appended a record.
+/// Applies an archived command, even one that a leader would not admit. Returns whether the command appended a record.
 fn submit(machine: &mut AppMachine, archive: &[u8]) -> bool {
     let payload = [archive, &tag_of::<Names>().to_bytes()[..]].concat();
     let command = Command {

@@ -43,7 +43,7 @@ pub struct Host<A> {
 }
 
 impl<A: App> Host<A> {
-    /// Begins to describe the node that keeps its data in `folder`.
+    /// Returns a builder for the node that keeps its data in `folder`.
     pub fn builder(folder: impl Into<PathBuf>) -> HostBuilder<A> {
         let factory = Factory::of::<A>();
         let application = Application {
@@ -73,7 +73,8 @@ impl<A: App> Host<A> {
         self.client.clone()
     }
 
-    /// Returns a client for an earlier version, which the cluster serves until every member runs this one.
+    /// Returns a client for an earlier version of the application. The cluster serves that version until every member
+    /// runs the new version.
     ///
     /// # Errors
     /// Fails if the client's thread cannot be started.
@@ -87,13 +88,13 @@ impl<A: App> Host<A> {
         self.supervisor.folder()
     }
 
-    /// Returns the cluster's layout, with the addresses of this start.
+    /// Returns the cluster's layout, with the addresses that the node was started with.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         self.supervisor.layout()
     }
 
-    /// Returns the address at which the console is served, if it is.
+    /// Returns the console's address, or `None` if the node serves no console.
     #[cfg(feature = "console")]
     #[must_use]
     pub fn console_address(&self) -> Option<SocketAddr> {
@@ -113,7 +114,7 @@ impl<A: App> Host<A> {
         self.supervisor.wait()
     }
 
-    /// Stops the node, after it has handed its leaderships over and completed its backup.
+    /// Hands over the node's leaderships, completes its backup, and then stops the node.
     ///
     /// # Errors
     /// Returns the error that had ended the node before, or [`EngineError::BackupIncomplete`] if the store still lacks
@@ -154,7 +155,8 @@ pub struct HostBuilder<A> {
 impl<A: App> HostBuilder<A> {
     node::forward_settings!();
 
-    /// Sets the memory in which all cores together cache old records. The default is an eighth of the machine's.
+    /// Sets the size of the cache of old records, for all cores together. The default is an eighth of the machine's
+    /// memory.
     pub fn history_cache(mut self, bytes: ByteSize) -> Self {
         self.history_cache = Some(bytes);
         self
@@ -178,8 +180,8 @@ impl<A: App> HostBuilder<A> {
     /// Starts the node, and returns when it accepts connections. It does not wait for the other nodes.
     ///
     /// # Errors
-    /// Fails if the folder, a port or a setting cannot be used, if the folder has another name or a version that
-    /// the program lacks, or if the program was built without overflow checks.
+    /// Fails if the folder, a port or a setting cannot be used, if the folder belongs to another application or to a
+    /// version that the program lacks, or if the program was built without overflow checks.
     pub fn start(self) -> Result<Host<A>, EngineError> {
         let (node, mut factory, cache) = (self.supervisor, self.factory, self.history_cache);
         let dir = node.node.dir.clone();
@@ -213,7 +215,7 @@ impl<A: App> HostBuilder<A> {
     }
 }
 
-/// Does the part of a start that is the same for all applications, so that it is compiled once.
+/// Does the part of a start that is the same for all applications. It is not generic, so it is compiled only once.
 fn start(
     builder: SupervisorBuilder,
     factory: Factory,
@@ -235,7 +237,7 @@ fn start(
     })
 }
 
-/// Returns the error with the builder's methods in place of any flags that it names.
+/// Rewrites the error's message so that it names the builder's methods in place of command-line flags.
 fn without_flags(error: EngineError, dir: PathBuf) -> EngineError {
     let (action, path, message) = match &error {
         EngineError::File {
@@ -256,8 +258,8 @@ fn failed(source: io::Error) -> EngineError {
     EngineError::Start { core: 0, source }
 }
 
-/// The application as the node's supervisor sees it. It creates a state machine for each group, and the thread that
-/// upgrades them.
+/// The application as the node's supervisor sees it. This type creates a state machine for each group, and starts the
+/// thread that upgrades the groups.
 struct Groups {
     factory: Factory,
     layout: Layout,

@@ -14,7 +14,8 @@ enum Form<'a> {
 }
 
 impl Key<'_> {
-    /// Returns the number of the group that has this key, in a cluster of so many groups. Stored data depend on it.
+    /// Returns the number of the group to which this key belongs, in a cluster of `groups` groups. Stored data depend
+    /// on this mapping.
     #[must_use]
     pub fn group_among(&self, groups: u64) -> u64 {
         match groups {

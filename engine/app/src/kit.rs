@@ -31,7 +31,7 @@ use crate::requests::{Router, result_of};
 use crate::wire::UPGRADE;
 
 const SECOND: u64 = 1_000_000_000;
-/// The time of the kit's clock at first, which is the start of the year 2030, and its step for each command.
+/// The initial time of the kit's clock (the start of the year 2030), and the step by which each command advances it.
 const FIRST_TIME: u64 = 1_893_456_000 * SECOND;
 const STEP: u64 = 1_000;
 /// The shortest time between two entries that fire timers. The next constant limits how many entries in a row may
@@ -54,7 +54,7 @@ pub enum Finding {
         /// The part that differs.
         what: &'static str,
     },
-    /// A replica that was restored from a snapshot differs from one that was not.
+    /// A replica that was restored from a snapshot differs from a replica that was never restored.
     #[error(
         "after {commands} commands, a replica that was restored and one that was not have different {what}; look for a field that the snapshot leaves out, or that changes while it is written"
     )]
@@ -75,7 +75,8 @@ pub enum Finding {
     Call(#[from] Error),
 }
 
-/// A cluster of one group in memory, for an application's tests. Its clock moves only when it is told to.
+/// An in-memory cluster of one group, for an application's tests. Its clock is simulated, and does not follow real
+/// time.
 pub struct TestKit<A> {
     group: Group,
     router: Router,
@@ -141,8 +142,10 @@ impl<A: App> TestKit<A> {
         Ok(TestKit::of(self.group))
     }
 
-    /// Replays the whole log on another thread and in a later second, which may take that long, and compares all
-    /// snapshots. Returns the group's digest, which is the same for every seed.
+    /// Replays the whole log on another thread, and compares all snapshots. Returns the group's digest, which is the
+    /// same for every seed.
+    ///
+    /// The replay must run in a later second of the real clock than the first command, so this may wait up to a second.
     ///
     /// A test that asserts the digest fails when the rules change, and so reminds you to raise `App::VERSION`.
     ///
@@ -159,7 +162,7 @@ impl<A> fmt::Debug for TestKit<A> {
     }
 }
 
-/// The part that a replica plays, which is also its position among the replicas.
+/// The role of a replica, which is also its index among the replicas.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Reference,
@@ -186,7 +189,7 @@ struct Step {
     expected: Observation,
 }
 
-/// Applies the entries that a replica lacks, and compares it after each.
+/// Applies the entries that a replica lacks, and compares the replica with the reference replica after each entry.
 fn catch_up(replica: &mut Replica, role: Role, log: &[Step]) -> Result<(), Finding> {
     for step in &log[replica.applied..] {
         let seen = replica.apply(&step.entry).map_err(Finding::Stopped)?;
@@ -343,8 +346,8 @@ impl Group {
     }
 
     fn finish(&mut self) -> Result<u128, Finding> {
-        // Wait for the next second, because rules that wrongly read the clock in whole seconds would give the same
-        // result within one.
+        // Wait for the next second. Within one second, rules that wrongly read the real clock in whole seconds would
+        // give the same result again.
         while SystemClock.wall() / SECOND == self.first_second {
             thread::park_timeout(Duration::from_nanos(SECOND - SystemClock.wall() % SECOND));
         }

@@ -1,7 +1,7 @@
 //! Replicates an application's own rules, such as a ledger of its own design.
 //!
 //! - Implement [`App`]. Its [`Context`] appends records and sets timers, and its [`View`] reads the records.
-//! - A [`Host`] runs one node, and a [`Client`] sends commands, which are executed exactly once, and queries.
+//! - A [`Host`] runs one node, and a [`Client`] sends commands and queries. Each command is executed exactly once.
 //! - The [`TestKit`] checks that the state depends on nothing but the commands.
 //!
 //! The manual is `docs/embedding.md` in Quorate's source. This ledger is complete:

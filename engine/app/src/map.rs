@@ -1,4 +1,4 @@
-//! A hash table whose order depends only on the calls that were made, so that it may be part of a state.
+//! A hash table with a deterministic iteration order, so that it may be part of a replicated state.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::ops::{Deref, DerefMut};

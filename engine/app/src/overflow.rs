@@ -12,8 +12,8 @@ use std::{panic, thread};
 pub(crate) const REFUSAL: &str = "the program was built without overflow checks, so an amount could wrap unnoticed; \
     add `overflow-checks = true` under `[profile.release]` in its Cargo.toml";
 
-/// Returns true if an overflow would go unnoticed. Returns false in a program that aborts on a panic, because the
-/// test would end it.
+/// Returns true if an overflow would go unnoticed. In a program that aborts on a panic this returns false, because the
+/// test overflow would end the program.
 pub(crate) fn wraps<A>() -> bool {
     cfg!(panic = "unwind") && !thread::panicking() && !panics_quietly(overflow::<A>)
 }
@@ -22,7 +22,8 @@ fn overflow<A>() {
     black_box((PhantomData::<A>, Add::add(black_box(u8::MAX), 1)));
 }
 
-/// Returns whether the code panics, and hides that panic from the program's hook, which might end the process.
+/// Returns whether the code panics. The program's panic hook does not see that panic, because the hook might end the
+/// process.
 fn panics_quietly(code: fn()) -> bool {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);

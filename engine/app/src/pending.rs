@@ -11,8 +11,8 @@ use node::config::clock::SystemClock;
 
 /// The result of a call that is on its way. Use `.await`, or [`Pending::wait`].
 ///
-/// The client repeats the call until it is answered, and a command is executed once. Dropping this does not cancel a
-/// command, so after a timeout wait again, and do not submit it again.
+/// The client repeats the call until it is answered, and a command is executed once. Dropping a `Pending` does not
+/// cancel the command. After a timeout, wait again and do not resubmit the command.
 #[must_use = "a call that finds the queue full is sent only when it is awaited"]
 pub struct Pending<T>(Pin<Box<dyn Future<Output = T> + Send>>);
 
@@ -34,7 +34,7 @@ impl<T> Pending<T> {
     /// Blocks the thread until the result is there, or for `timeout`.
     ///
     /// # Errors
-    /// Returns the call, which goes on, if the time has run out.
+    /// After a timeout, returns the `Pending` itself. The call is still in progress.
     pub fn wait_for(mut self, timeout: Duration) -> Result<T, Self> {
         let timeout = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
         let deadline = SystemClock.now().0.saturating_add(timeout);

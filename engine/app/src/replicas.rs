@@ -1,4 +1,4 @@
-//! What a node's state machines show to its other threads: their versions and their counters.
+//! Shares the versions and the counters of a node's state machines with the node's other threads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

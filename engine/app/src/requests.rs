@@ -1,4 +1,4 @@
-//! Turns an application's commands and queries into requests, and replies into its results.
+//! Turns an application's commands and queries into requests, and turns the replies into typed results.
 
 use journal::ReadError;
 use machine::batch::COMMAND_BYTES_MAX;
@@ -30,7 +30,7 @@ impl Router {
         }
     }
 
-    /// Replaces `payload` with that of a command, and returns its group and its operation.
+    /// Encodes a command into `payload`, replacing the old content. Returns the command's group and operation.
     pub(crate) fn command<A: App>(
         &self,
         command: &A::Command,
@@ -69,7 +69,8 @@ impl Router {
     }
 }
 
-/// Replaces `bytes` with a value's archive, and returns its root if a node would accept its size.
+/// Replaces `bytes` with a value's archive, and returns the archive's root. Fails if a node would refuse the archive as
+/// too large.
 fn archive<'b, T: Archivable>(value: &T, bytes: &'b mut Vec<u8>) -> Result<&'b T::Archived, Error> {
     bytes.clear();
     value.append_to(bytes);

@@ -22,7 +22,8 @@ use crate::state::{Content, Snapshot, Writer};
 use crate::timers::Timer;
 use crate::wire::Tag;
 
-/// A thread that writes a snapshot may be this many chunks of this size ahead of the core.
+/// A thread that writes a snapshot may be at most `CHUNKS_MAX` chunks ahead of the core. The next constant is the size
+/// of a chunk.
 const CHUNKS_MAX: usize = 16;
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -38,12 +39,14 @@ pub(crate) struct Head {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Starts the threads that write snapshots. A thread that a core started would share that core's processor.
+/// Starts the threads that write snapshots. A core cannot start them itself, because they would inherit its CPU
+/// affinity.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Spawner(Option<Sender<Job>>);
 
 impl Spawner {
-    /// Returns a spawner whose threads may run where the calling thread may. It ends with its last clone.
+    /// Returns a spawner whose threads have the CPU affinity of the calling thread. The spawner ends when its last
+    /// clone is dropped.
     pub(crate) fn beside_caller() -> io::Result<Self> {
         let (jobs, queue) = channel::<Job>();
         let builder = thread::Builder::new().name("snapshots".to_owned());
@@ -67,7 +70,8 @@ impl Spawner {
     }
 }
 
-/// Runs a job on a new thread. If there is none, the job is dropped, and its receiver notices that.
+/// Runs a job on a new thread. If no thread can be started, the job is dropped, and the receiver of its output notices
+/// that.
 fn spawn(job: Job) {
     drop(
         thread::Builder::new()
@@ -121,7 +125,8 @@ impl Saving {
         }
     }
 
-    /// Appends the next piece, which is empty while the state's thread lags. Returns true after the last one.
+    /// Appends the next piece, and returns true after the last piece. A piece is empty if the thread that writes the
+    /// state has no chunk ready.
     pub(crate) fn next_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> io::Result<bool> {
         if copy(&mut self.head, budget, piece)? {
             return Ok(false);
@@ -160,7 +165,7 @@ fn copy(source: &mut Cursor<Vec<u8>>, budget: usize, piece: &mut Vec<u8>) -> io:
 /// A snapshot that is being read.
 #[derive(Default)]
 pub(crate) struct Loading {
-    /// The length of the head and its archive, until they are complete.
+    /// Collects the snapshot's first bytes (the head's length and the head's archive) until the head is complete.
     first_bytes: Vec<u8>,
     /// The snapshot's head. Its `journal_bytes` is reduced as the journal's part is read.
     pub(crate) head: Option<Head>,
@@ -168,7 +173,7 @@ pub(crate) struct Loading {
 }
 
 impl Loading {
-    /// Takes the next piece, and passes the journal's part on.
+    /// Takes the next piece, and passes the bytes that belong to the journal's snapshot to `journal`.
     pub(crate) fn add(&mut self, piece: &[u8], journal: &mut Journal) -> Result<(), RestoreError> {
         let Some(head) = &mut self.head else {
             return self.add_to_head(piece, journal);

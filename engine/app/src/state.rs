@@ -14,9 +14,9 @@ use crate::codec::{Archivable, decode, encode};
 
 /// The state of one group.
 ///
-/// Every type that derives `Hash` and rkyv's `Archive`, `Serialize` and `Deserialize` has this trait. Its core
-/// serializes it every two seconds or so while it changes, and serves nothing else meanwhile. So a state of more than
-/// some megabytes should implement the trait itself.
+/// Every type that derives `Hash` and rkyv's `Archive`, `Serialize` and `Deserialize` has this trait. While such a
+/// state changes, the group's core serializes it about every two seconds, and serves nothing else meanwhile. So a state
+/// of more than some megabytes should implement the trait itself.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the state of an application",
     note = "derive `Hash` and rkyv's `Archive`, `Serialize` and `Deserialize`, or implement `State`",
@@ -37,8 +37,8 @@ pub trait State: Sized + Send + 'static {
     /// Fails if the bytes are not such a snapshot.
     fn restore(snapshot: &mut dyn Read) -> io::Result<Self>;
 
-    /// Returns a hash of the whole state, which replicas compare. It runs on the core every few seconds, so a large
-    /// state keeps a running sum of the hashes of its rows.
+    /// Returns a hash of the whole state, which replicas compare. This runs on the core every few seconds, so a large
+    /// state should keep a running sum of the hashes of its rows.
     fn digest(&self) -> u128;
 
     /// Returns the hash by which the test kit compares replicas. It may be slow, and should also cover the fields that

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use rkyv::{Archive, Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-/// One timer, as a snapshot has it.
+/// One timer, in the form in which a snapshot stores it.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct Timer {
     pub(crate) time: u64,

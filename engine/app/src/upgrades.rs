@@ -1,11 +1,12 @@
 //! The thread that moves a node's groups to the program's version, and the file that records a folder's version.
 //!
-//! A group is upgraded only when every member's program has the new version, because a member without it would
-//! stop. A group that has applied nothing gets its version in the same way, so that a later rolling upgrade does not
-//! decide it.
+//! A group is upgraded only when every member's program has the new version, because a member without it would stop. A
+//! group that has applied nothing gets its first version through the same upgrade request. Otherwise a later rolling
+//! upgrade would decide that version.
 //!
-//! The file `application` has one line: the name, the version and its hash. It lets a start refuse the wrong program
-//! at once. Safety does not depend on it, because every log entry and snapshot has its version too.
+//! The file `application` has one line: the name, the version and its hash. The file lets a node refuse the wrong
+//! program right at the start. Safety does not depend on the file, because every log entry and snapshot has its version
+//! too.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -32,13 +33,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_millis(500);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the version that a folder has recorded, or fails if the program does not have it.
+/// Returns the application version that a folder has recorded. Fails if the program does not contain that version.
 pub(crate) fn check_folder(dir: &Path, versions: &Versions) -> Result<Option<Tag>, EngineError> {
     let text = match wal::whole_file::read(&dir.join(FILE), FILE_BYTES_MAX) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         text => text.map_err(EngineError::file("open", dir.join(FILE)))?,
     };
-    // Another application's name is left for the node to refuse, and a damaged file is rewritten.
+    // If the file names another application, the node refuses the folder later. A damaged file is rewritten.
     let tag = str::from_utf8(&text).ok().and_then(|text| {
         let numbers = text.strip_prefix(versions.name())?.strip_prefix(' ')?;
         let (version, shape) = numbers.trim_end().split_once(' ')?;
@@ -101,10 +102,10 @@ impl Upgrades {
         }
     }
 
-    /// Asks a group to run at the program's version. If a member is not known to have that version, it returns that
-    /// member instead.
+    /// Asks a group to run at the program's version. If some member is not known to have that version, this asks
+    /// nothing and returns that member.
     fn upgrade(&mut self, group: GroupId, own: Tag) -> Result<(), NodeId> {
-        // The local replica may only be behind its leader.
+        // Ask the leader, because the local replica may merely be lagging.
         match self.client.request(group, GET_TAGS, Vec::new()) {
             Ok(tags) if decode::<Tags>(&tags).is_some_and(|tags| tags.group != Some(own)) => {}
             _ => return Ok(()),
@@ -119,7 +120,7 @@ impl Upgrades {
                 _ => return Err(node),
             }
         }
-        // The next round shows whether it has taken effect.
+        // The next round shows whether the upgrade has taken effect.
         let _ = self.client.request(group, UPGRADE, own.to_bytes().to_vec());
         Ok(())
     }

@@ -90,11 +90,12 @@ pub(crate) struct Version {
     pub(crate) empty: fn() -> Box<dyn Rules>,
     pub(crate) restore: Restore,
     pub(crate) admits: fn(Place, &[u8]) -> bool,
-    /// The conversion from the version before, which the oldest one lacks.
+    /// The conversion from the previous version, or `None` for the oldest version.
     pub(crate) conversion: Option<Conversion>,
 }
 
-/// Returns the tag of an application. The sizes of the stored types expose most changes that forgot the version.
+/// Returns the tag of an application. The tag covers the sizes of the stored types, which catches most type changes
+/// that were made without raising the version.
 pub(crate) fn tag_of<A: App>() -> Tag {
     let sizes = [
         size_of::<Archived<A::Command>>(),
@@ -166,7 +167,7 @@ impl Versions {
         self.all.iter().find(|known| known.tag == tag)
     }
 
-    /// Acts as [`Self::get`], but says why the program cannot run a version, and what to do.
+    /// Acts as [`Self::get`], but its error says why the program cannot run the version, and what to do.
     pub(crate) fn find(&self, tag: Tag) -> Result<Version, String> {
         let (name, found, own) = (self.name, tag.version, self.newest().tag.version);
         match self.all.iter().find(|known| known.tag.version == found) {
@@ -193,7 +194,7 @@ impl Versions {
         self.all.iter().filter(is_between)
     }
 
-    /// Returns the archive that a record of version `from` has in version `to`, or `None` if the program lacks `from`.
+    /// Converts a record's archive from version `from` to version `to`. Returns `None` if the program lacks `from`.
     pub(crate) fn convert_record<'r>(
         &self,
         archive: &'r [u8],

@@ -17,7 +17,7 @@ use crate::wire::RecordTrailer;
 /// A record of the journal, with its position and its time.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Stored<R> {
-    /// The number of records that its group had before it.
+    /// The record's position, which is the number of earlier records in its group.
     pub position: u64,
     /// The time of the command that appended it, in nanoseconds since the Unix epoch.
     pub time: u64,
@@ -74,7 +74,8 @@ impl<'a, A: App> View<'a, A> {
         found.map(|record| self.decode(&record)).transpose()
     }
 
-    /// Returns up to `limit` records among these positions. Fewer mean that there are no more.
+    /// Returns up to `limit` records from this range of positions. A shorter result means that the range has no more
+    /// records.
     ///
     /// # Errors
     /// Fails if the records must be fetched first.

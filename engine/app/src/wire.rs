@@ -17,16 +17,17 @@ use crate::app::App;
 
 /// Fires the timers that are due. Only a leader proposes it.
 pub(crate) const FIRE_TIMERS: u8 = 3;
-/// Moves the group to the version of the request's tag, if that is newer than its own.
+/// Moves the group to the version in the request's tag, if that version is newer than the group's.
 pub(crate) const UPGRADE: u8 = 4;
 /// Reads the [`Tags`] of one replica.
 pub(crate) const GET_TAGS: u8 = 5;
-/// The commands. The first operation has no name, and the others have those of `App::OPERATIONS`.
+/// The operation numbers of commands. The first number is for commands without a name, and the others stand for the
+/// names in `App::OPERATIONS`.
 pub(crate) const COMMANDS: RangeInclusive<u8> = 15..=63;
 /// The queries, which are numbered like the commands.
 pub(crate) const QUERIES: RangeInclusive<u8> = 79..=127;
 
-/// Returns the operation that stands for a name among the commands or the queries.
+/// Returns the operation number for a name. `kind` is the range of the commands or that of the queries.
 pub(crate) fn operation_of<A: App>(kind: &RangeInclusive<u8>, name: &str) -> u8 {
     let mut named = A::OPERATIONS.iter().zip(*kind.start() + 1..=*kind.end());
     let found = named.find(|(known, _)| **known == name);
@@ -112,7 +113,8 @@ impl Outcome {
         Self::ReadsTooMuch,
     ];
 
-    /// Completes the reply that begins at `start`, and drops an archive that would make it longer than `bytes_max`.
+    /// Completes the reply that begins at `start`. The reply's archive is dropped if the reply would be longer than
+    /// `bytes_max`.
     pub(crate) fn close(mut self, reply: &mut Vec<u8>, start: usize, bytes_max: usize) {
         if reply.len() - start >= bytes_max {
             self = Self::ReplyTooLarge;

@@ -61,7 +61,7 @@ impl Cluster {
         })
     }
 
-    /// Restores a time as a cluster of one node, and starts that.
+    /// Restores the backup as of the time `at` into a cluster of one node, and starts that node.
     fn restored<A: App>(&self, at: Option<u64>) -> Host<A> {
         let [options] = self.successors(&format!("restored-{}", at.unwrap_or(0)));
         Host::<A>::restore(&options, at).expect("it is restored");

@@ -1,4 +1,5 @@
-//! What a client and an operator see of running nodes: concurrent calls, groups, timers, own snapshots and metrics.
+//! Tests of running nodes as a client and an operator see them: concurrent calls, groups, timers, custom snapshots and
+//! metrics.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! The example's books through the faults of a cluster's life.
+//! Tests the example application `Books` under the faults that a cluster meets in its life.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -15,7 +15,7 @@ use crate::books::Books;
 use crate::cluster::{CLUSTER, Cluster, audit, pay, quick, wait_until};
 use crate::ports::free_address;
 
-/// The variable that makes the test's own program run the node of a folder.
+/// The environment variable that makes the test binary run a node. Its value is the node's folder.
 const FOLDER: &str = "QUORATE_TEST_FOLDER";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -60,7 +60,7 @@ fn leader(layout: &Layout) -> u32 {
     leader.expect("it was found").id
 }
 
-/// Ends the payments when the test ends, also by a panic.
+/// Stops the payments when the test ends, even if it panics.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -75,7 +75,7 @@ fn each_payment_is_booked_once_although_leaders_are_killed() {
         let _host = quick::<Books>(Path::new(&folder))
             .start()
             .expect("the node starts");
-        // The pipe closes when the test's process ends, however it does.
+        // The pipe closes when the test's process ends, for whatever reason.
         let _ = std::io::stdin().read(&mut [0]);
         return;
     }
@@ -133,7 +133,7 @@ pub(crate) fn prepare_to_replace_the_first(cluster: &Cluster, node: u32) -> Targ
     }
 }
 
-/// Repeats a change of members until nodes 2 and 3 have made it.
+/// Repeats the request for a membership change until nodes 2 and 3 have completed the change.
 pub(crate) fn change_members(cluster: &Cluster, target: &Target) {
     wait_until("the members have changed", || {
         let nodes = cluster.layout.nodes.iter();

@@ -1,4 +1,5 @@
-//! A journal whose old records lie in a folder store: read by key and by position, damaged and repaired.
+//! Tests of a journal with old records in an object store (a folder). The records are read by key and by position,
+//! damaged, and repaired.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,10 +10,10 @@ use rkyv::{Archive, Archived, Deserialize, Serialize};
 
 use crate::cluster::{Cluster, done, wait_until};
 
-/// The number of records after which the first eight chapters, of 64 records each, are old history.
+/// The number of records after which the first eight chapters (files of 64 records each) count as old history.
 const RECORDS: u64 = 26 * 64;
 
-/// Keeps each number that it is given under the keys "all" and the number's last digit.
+/// An application that appends each given number to its journal under two keys: "all", and the number's last digit.
 #[derive(Archive, Serialize, Deserialize, Default, Hash)]
 struct Numbers {
     count: u64,
@@ -27,7 +28,7 @@ enum Query {
 impl App for Numbers {
     const NAME: &'static str = "numbers";
     const VERSION: u32 = 1;
-    /// A number to keep, or only bytes that lengthen the log.
+    /// A number to append, or `None` with padding that only lengthens the log.
     type Command = (Option<u64>, Vec<u8>);
     type Reply = u64;
     type Query = Query;

@@ -159,7 +159,7 @@ fn a_record_that_is_too_large_is_refused_and_leaves_no_trace() {
     assert_eq!(kit.submit(payment(0)), Ok(Reply::Booked(0)));
 }
 
-/// A capture succeeds exactly while the timer of its hold has neither fired nor been cancelled.
+/// Capturing a hold succeeds if and only if the hold's timer has neither fired nor been cancelled.
 #[test]
 fn timers_fire_once_at_their_time_through_crashes_and_restores() {
     let (mut kit, mut random) = (TestKit::<Wallets>::new(5), SplitMix64::new(5));

@@ -14,7 +14,7 @@ use crate::wallets::{Command, Wallets};
 /// Stands for a bug that a later build of the program does not have.
 static HAS_BUG: AtomicBool = AtomicBool::new(true);
 
-/// Counts its commands, and replies with as many bytes as each asks for.
+/// An application that counts its commands. Each command names the number of bytes in its reply.
 #[derive(Archive, Serialize, Deserialize, Default, Hash)]
 struct Echo(u32);
 

@@ -8,8 +8,8 @@ use rkyv::{Archive, Archived, Deserialize, Serialize};
 use crate::cluster::{Cluster, done, wait_until};
 use crate::wallets::{Command, LimitedWallets, Wallets};
 
-/// Defines a version of an application that adds numbers of this type. A command adds its number now, and the first
-/// one does so again after a second.
+/// Defines one version of an application that sums numbers of the given type. Each command adds its number at once. The
+/// first command also adds its number again a second later.
 macro_rules! sums {
     ($name:ident, $version:expr, $number:ty, $previous:expr) => {
         #[derive(Archive, Serialize, Deserialize, Default, Hash)]
@@ -74,7 +74,7 @@ fn an_upgrade_over_two_versions_converts_the_state_the_timers_and_the_records()
     kit.finish().map(drop)
 }
 
-/// Returns why a program cannot run on node 1, whether it finds out at its start or in the log.
+/// Returns why a program cannot run on node 1. The node may detect that at its start, or while it applies the log.
 fn refusal<A: App>(cluster: &Cluster) -> String {
     let ended: Result<(), EngineError> =
         cluster.builder::<A>(1).start().and_then(|host| host.wait());

@@ -1,4 +1,5 @@
-//! The example's books with history that only the object store has: on a new member, and after a restore.
+//! Tests the example application `Books` with history that only the object store has: on a new member, and after a
+//! restore.
 
 use node::NodeId;
 use quorate_app::{ByteSize, Client, Host, HostBuilder, RestoreOptions};

@@ -52,8 +52,8 @@ use crate::network::known_cores::KnownCores;
 use crate::network::tls::Tls;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// The minimum time to wait for one node before trying another. The client waits `1 / ATTEMPTS` of
-/// the total timeout if that is longer.
+/// The minimum time to wait for one node before trying another. If `1 / ATTEMPTS` of the total timeout is longer, the
+/// client waits that long.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 4;
 /// How often a client that waits for a reply checks whether the node has moved.
@@ -65,8 +65,7 @@ pub enum ClientError {
     /// The node refused, and a repetition would not help.
     #[error("the request is refused: {0:?}")]
     Refused(Status),
-    /// No node answered in time, or every node permanently refuses this client; contains the last
-    /// cause.
+    /// No node answered in time, or every node permanently refuses this client. Contains the last connection error.
     #[error("no answer in time{}", .0.as_ref().map_or_else(String::new, |cause| format!(": {cause}")))]
     TimedOut(#[source] Option<ConnectionError>),
     /// Nodes answered, but none could serve the request in time. Contains the last status received. If that is
@@ -111,14 +110,13 @@ pub struct Client {
     directory: Option<Box<dyn GroupDirectory>>,
     /// True if a group has refused a request because it has a newer directory.
     is_outdated: bool,
-    /// The number of groups when the client last had a directory. It stays valid after
-    /// `forget_directory`.
+    /// The number of groups in the last directory that the client had. The number stays valid after `forget_directory`.
     known_groups: u64,
 }
 
 impl Client {
-    /// Creates a client, which connects when the first request is sent. Its `identity` must not be 0. From level 7 on,
-    /// other clients may have had it, or have it too.
+    /// Creates a client, which connects when the first request is sent. Its `identity` must not be 0. From format level
+    /// 7 on, several clients may use the same identity, even at the same time.
     #[must_use]
     pub fn new(layout: Layout, identity: u128) -> Self {
         Self::discovered(Discovery::known(layout, None), identity)
@@ -169,9 +167,10 @@ impl Client {
         &self.layout
     }
 
-    /// Sends the next requests on behalf of a caller, whose rights then apply. `None` names no caller.
-    /// In a cluster with TLS, only a client with a node's certificate may act for a caller. A name
-    /// without a role, such as `cards`, stands for the client `client/cards`.
+    /// Sends the next requests on behalf of a caller, whose rights then apply.
+    ///
+    /// With `None`, the requests name no caller. In a cluster with TLS, only a client with a node's certificate may act
+    /// for a caller. A name without a role, such as `cards`, stands for the client `client/cards`.
     pub const fn act_for(&mut self, caller: Option<Caller>) {
         self.caller = match caller {
             Some(caller) => Some(caller.with_role()),
@@ -197,9 +196,9 @@ impl Client {
     /// Executes an operation on the group's leader and returns the state machine's reply. Reads are
     /// linearizable.
     ///
-    /// A request is repeated until it is answered, and a write is executed at most once however often it is
-    /// repeated. That needs level 7. If the group has forgotten the client meanwhile, the outcome is unknown, and the
-    /// error is `Unavailable(Status::Unavailable)`.
+    /// A request is repeated until it is answered, and a write is executed at most once however often it is repeated.
+    /// This guarantee needs format level 7. If the group has forgotten the client meanwhile, the outcome is unknown,
+    /// and the error is `Unavailable(Status::Unavailable)`.
     ///
     /// # Errors
     /// Returns a `ClientError` if the request is refused or gets no result in time.
@@ -300,7 +299,7 @@ impl Client {
             };
             thread::park_timeout(pause);
         }
-        // A restore may have undone the split that made the group.
+        // The group may no longer exist, because a restore may have undone the split that created it.
         self.is_outdated |= self.is_later_group(group.0);
         Err(last)
     }
@@ -368,7 +367,8 @@ impl Client {
         nanos((self.timeout / ATTEMPTS).max(ATTEMPT_MIN))
     }
 
-    /// Searches for the nodes if the current request is overdue, and adopts what has been found.
+    /// Searches for the cluster's nodes if the current request is overdue, and adopts the addresses that the search has
+    /// found.
     fn follow_nodes(&mut self) {
         let now = SystemClock.now();
         if now >= self.overdue_at {
@@ -395,7 +395,7 @@ impl Client {
         connection.set_timeout(left(deadline)?);
         let session = self.session(&head);
         let head = &session.label(head);
-        // A node that reports a founding id supports format level 7, and therefore offers sessions.
+        // A node with a founding id (its cluster's unique id) supports format level 7, and so offers sessions.
         session.sending(connection.welcome().founding.is_some());
         connection.queue_for(
             self.caller_name(),

@@ -66,7 +66,7 @@ const SEGMENT_BYTES_DEFAULT: u64 = wal::limits::SEGMENT_BYTES;
 const LOG_BYTES_MAX_DEFAULT: u64 = 16 << 30;
 const IMAGE_AFTER_BYTES_DEFAULT: u64 = 4 << 30;
 const LOG_KEEP_BYTES_DEFAULT: u64 = 8 << 30;
-/// The default scrub rate in bytes per second. It reads a log of 16 GiB in a little over an hour.
+/// The default scrub rate in bytes per second. At this rate, a log of 16 GiB is read in a little over an hour.
 const SCRUB_RATE_DEFAULT: u64 = 4 << 20;
 const FETCH_RATE_DEFAULT: u64 = 128 << 20;
 /// The default busy-poll time in microseconds. It covers a few durable writes on a fast disk plus a
@@ -92,8 +92,8 @@ pub struct NodeAddress {
 /// to connect. Version 2 added the client identities of sessions (operations 252 and 253).
 pub(crate) const RULES: u64 = 2;
 
-/// The capacity limits of one group. They are part of the layout digest, because all replicas must
-/// start refusing at the same entry.
+/// The capacity limits of one group. They are part of the layout digest, because all replicas must reach a limit at the
+/// same log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Limits {
@@ -156,8 +156,10 @@ pub struct Options {
     /// The maximum disk space for the log of one core. Above it, writes are refused with "storage
     /// full".
     pub log_bytes_max: ByteSize,
-    /// A group takes a snapshot when its log has grown by this many bytes since the last one, or
-    /// earlier to keep a restart short. With 0, the log is truncated only to erase an attachment.
+    /// A group takes a snapshot when its log has grown by this many bytes since the last one, or earlier to keep a
+    /// restart short.
+    ///
+    /// With 0, the log is truncated only when an attachment (data stored with a transfer) must be erased.
     pub image_after_bytes: ByteSize,
     /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
     /// snapshots cover are truncated. The value is capped at half of `log_max`.
@@ -178,7 +180,7 @@ pub struct Options {
     /// sleep, in microseconds. On many machines a wake-up costs more than the polling. They yield to
     /// other threads meanwhile, and 0 disables polling.
     pub awake_us: u64,
-    /// How long a leader's node may be silent before others campaign, in milliseconds.
+    /// How long a leader's node may be silent before the other nodes start an election, in milliseconds.
     pub election_timeout_ms: u64,
     /// True if the stages of the event loop are timed. Disable this only to measure the cost of timing.
     pub stopwatch: bool,

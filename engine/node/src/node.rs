@@ -68,14 +68,14 @@ pub struct Node {
     writer: NoticeWriter,
     /// The node's knowledge of its object store, if it has one.
     expected_store: Option<backup::identity::Expectation>,
-    /// The founding id that this node's internal clients expect of every node to which they
+    /// The founding id (the cluster's unique id) that this node's internal clients expect of every node to which they
     /// connect.
     expected_founding: ExpectedFounding,
     tls: Option<Tls>,
 }
 
 impl Node {
-    /// Begins to describe how the node of the formatted folder `dir` is started.
+    /// Returns a builder for the node of the formatted folder `dir`.
     pub fn builder(dir: impl Into<PathBuf>) -> NodeBuilder {
         NodeBuilder {
             dir: dir.into(),
@@ -127,7 +127,7 @@ impl Node {
         self.expected_founding.clone()
     }
 
-    /// Returns the nanoseconds since the previous start of this folder.
+    /// Returns the nanoseconds since a node was last started on this folder, before the current start.
     #[must_use]
     pub fn last_start_age_ns(&self) -> u64 {
         self.last_start.age_ns()
@@ -311,8 +311,8 @@ impl Start<'_> {
     }
 }
 
-/// Returns each core's channel, with queues for the gateway's threads and then for a server's ledger
-/// clients. A node with neither has no channels.
+/// Returns the in-process channel of each core. A channel has queues for the gateway's threads, followed by queues for
+/// a server's ledger clients. A node with neither has no channels.
 fn new_channels(cores: u16, has_gateway: bool, is_of_server: bool) -> Vec<GatewayChannel> {
     let clients = u16::from(is_of_server) * cores.div_ceil(CORES_PER_CLIENT);
     match usize::from(u16::from(has_gateway) * cores + clients) {
@@ -326,8 +326,8 @@ fn polling_ns(cores: u16, awake_us: u64, notices: &Notices) -> u64 {
     let Some(quota) = cpus::quota() else {
         return awake_us * 1_000;
     };
-    // Each core and each thread of the gateway may poll. If they used up the quota, the kernel would
-    // stop all threads for the rest of its period.
+    // Each core and each thread of the gateway may busy-poll. If they used up the CPU quota, the kernel would stop all
+    // threads for the rest of the quota's period.
     let may_poll = quota >= 2 * usize::from(cores);
     let polling = if may_poll {
         ""
@@ -356,7 +356,8 @@ fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Look
     Lookup::start(names, notices).map_err(|source| EngineError::Start { core: 0, source })
 }
 
-/// Refuses a start that lacks one of the node's protections, and records those that it has.
+/// Refuses a start that lacks a protection (a security setting) which the node had before, and records the protections
+/// of this start.
 fn protect(
     dir: &Path,
     options: &Options,
@@ -379,7 +380,7 @@ fn protect(
     Ok(())
 }
 
-/// Takes the peers' revocations before the node's ports open, and keeps following them.
+/// Fetches the peers' revocations before the node's ports open, and keeps fetching them afterwards.
 fn exchange_revocations(
     security: &Security,
     layout: &Layout,

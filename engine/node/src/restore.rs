@@ -49,7 +49,7 @@ pub use crate::config::origin::Origin;
 use crate::storage::folder;
 use crate::telemetry::notices::TARGET;
 
-/// The time after which a standby checks again whether it should stop, or look at the store.
+/// How often a standby checks whether it should stop, and whether it is time to look at the store.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
 /// The least time between two checkpoints of a standby, in nanoseconds.
@@ -71,7 +71,7 @@ pub enum Progress<'a> {
         /// An upper bound of the bytes that are needed.
         total: u64,
     },
-    /// This object is lost, and the restore does without it.
+    /// This object is lost, and the restore continues without it.
     PassedOver(&'a ObjectError),
     /// These chapters (files of a group's old rows) are lost, and the restore continues without
     /// them because [`RestoreOptions::accepts_loss`] is set.
@@ -227,7 +227,8 @@ fn restore_saved(
         return Ok(None);
     }
     run.complete_alone(accepts_loss)?;
-    // The nodes that restore this time from the store repeat the later erasures, and this one must get the same result.
+    // Other nodes that restore this time from the store also apply the erasures that came after it. This node must do
+    // the same to get the same result.
     let later = Source::open(options)
         .ok()
         .zip(run.time())
@@ -242,7 +243,7 @@ fn restore_saved(
     run.finish(later.unwrap_or_default().erasures).map(Some)
 }
 
-/// The time for which the restore of a standby's checkpoint waits for a store that may be gone.
+/// How long the restore of a standby's checkpoint waits for the store, which may be gone.
 const STORE_PATIENCE_NS: u64 = 5_000_000_000;
 
 /// Restores a point in time from the store. `earlier` is the record that an unfinished restore has left

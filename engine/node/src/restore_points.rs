@@ -1,9 +1,8 @@
-//! The thread that creates the backup's restore points while its node leads group 0, and otherwise
-//! tracks the backup's age.
+//! The thread that creates the backup's restore points while its node leads group 0. On other nodes, the thread tracks
+//! the backup's age.
 //!
-//! The *maker* is the procedure that creates them. It reaches the groups as an ordinary client,
-//! through a second thread. Each period of leadership has a maker and a connection to the store of
-//! its own.
+//! The *maker* is the procedure that creates restore points. It reaches the groups as an ordinary client, through a
+//! second thread. Each time the node becomes the leader, it starts a new maker with a new connection to the store.
 
 mod comparison;
 mod encrypting;
@@ -66,7 +65,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// A connection to an object store, with the checks that every request of a node must pass.
+/// A connection to an object store, wrapped in the checks that every request from a node must pass.
 pub(crate) type NodeStore = Enforced<Guard<Remote>>;
 
 #[derive(Clone)]
@@ -74,8 +73,8 @@ pub(crate) struct RestorePoints {
     pub(crate) layout: Layout,
     pub(crate) discovery: Discovery,
     pub(crate) machines: Arc<dyn Restorable>,
-    /// The number of cores with which the cluster was founded, which restore points record. It is the
-    /// same on every node.
+    /// The number of cores with which the cluster was founded. Restore points record this number, and it is the same on
+    /// every node.
     pub(crate) founding_cores: u16,
     pub(crate) node: NodeId,
     pub(crate) cold: ColdOptions,
@@ -213,8 +212,10 @@ impl RestorePoints {
         self.machines.barrier_request(group as u64, operation, 0)
     }
 
-    /// Returns group 0's leader as this node knows it, and its format level if that is too low for barriers.
-    /// Such a cluster may have nodes that would pass the backup's requests on to the application.
+    /// Returns group 0's leader as this node knows it. Also returns the group's format level if that level is too low
+    /// for backup barriers.
+    ///
+    /// At such a level, some nodes might pass the backup's requests on to the application.
     fn read_first_group(&self, client: &mut Client) -> Option<(Option<NodeId>, Option<u64>)> {
         let (reply, leader) = client.read_with_leader(self.node, &self.request(0, GET_MARKS))?;
         let level = Marks::read_from_bytes(&reply).map_or(0, |marks| marks.level.get());
@@ -329,7 +330,7 @@ impl RestorePoints {
         self.open_store_at(&self.cold.address, self.expectation.clone())
     }
 
-    /// Opens a store with the node's keys. Its answers wake the calling thread.
+    /// Opens a store with the node's keys. The store's answers wake the calling thread.
     pub(crate) fn open_store_at(
         &self,
         address: &str,
@@ -397,8 +398,8 @@ fn pause(stop: &AtomicBool, time: Duration) {
     }
 }
 
-/// Runs a procedure on a store until it ends, or until `longest_wait` fails. That function is
-/// called before each poll, and returns the time for which the thread may sleep after it.
+/// Runs a procedure on a store until the procedure ends or `longest_wait` fails. `longest_wait` is called before each
+/// poll, and returns how long the thread may sleep after that poll.
 pub(crate) fn block_on<T, E>(
     runner: &mut Runner<NodeStore>,
     procedure: impl Future<Output = T>,

@@ -23,7 +23,7 @@ pub(super) fn difference<'a>(
     Some((node, text))
 }
 
-/// Returns the name and source of the first part of the map `other` that the map `this` lacks.
+/// Finds the first part that is in the map `other` but not in the map `this`, and returns the part's name and source.
 fn lacks<'a>(this: &Value, other: &'a Value) -> Option<(&'a str, &'a str)> {
     let known = this["map_parts"].as_array()?;
     let is_new = |part: &&Value| known.iter().all(|own| own["hash"] != part["hash"]);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Page, ReplicaStatus};
 
-/// The maximum number of groups that the suggested command lists. With more it says `all`.
+/// The maximum number of groups that the suggested command lists. For more groups, the command says `all`.
 const LISTED_MAX: usize = 16;
 
 /// Returns a description and a remedy for each node that has the most up-to-date log of at least
@@ -69,9 +69,8 @@ fn survivor<'a>(
     let (node, best) = all.max_by_key(|(_, one)| (one.last_term.unwrap_or(one.term), one.last))?;
     let is_voter = |node: &u32| best.voters.as_ref().is_none_or(|all| all.contains(node));
     let voters = || replicas.iter().filter(|(node, _)| is_voter(node));
-    // A replica that lost log entries counts towards the quorum if there is a leader, which can repair
-    // it alone. One that lost the record of its votes does not count, because repairing it needs a
-    // quorum.
+    // A replica that lost log entries counts towards the quorum if there is a leader, because the leader alone can
+    // repair it. A replica that lost the record of its votes does not count, because that repair needs a quorum.
     let is_led = voters().any(|(_, one)| one.role == "leader");
     let counts = |one: &ReplicaStatus| match one.damage.as_deref() {
         Some("votes") => false,

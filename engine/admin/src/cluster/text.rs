@@ -7,7 +7,7 @@ use crate::load::LoadTable;
 use crate::summary::Summary;
 use crate::words::{display_nanos, display_size, percent, printable, thousands};
 
-/// The most groups, and the most ledgers, whose load the report shows.
+/// The report shows the load of at most this many groups, and of at most this many ledgers.
 const LOAD_ROWS_MAX: usize = 10;
 
 /// Returns the report. With `has_load` it includes the load and the round trips.

@@ -125,7 +125,7 @@ pub(super) fn find(
     found.extend(of_maps(answers));
     found.extend(of_sites(answers));
     found.extend(of_stores(answers).or_else(|| of_copied_store(answers)));
-    // All nodes report the same about other regions, so the first report of each kind is enough.
+    // All nodes report the same troubles about other regions, so the first report of each kind is enough.
     for trouble in pages().flat_map(beside) {
         if kinds::concerns_other_regions(&trouble.what)
             && found.iter().all(|one| one.trouble.what != trouble.what)
@@ -250,8 +250,8 @@ fn of_stores(answers: &[Answered]) -> Option<Finding> {
     ))
 }
 
-/// Reports a node whose object store is only a copy of the leader's: it has the same identity, but does
-/// not get the new restore points.
+/// Reports a node that uses only a copy of the leader's object store. The copy has the same identity as the original,
+/// but does not get the new restore points.
 fn of_copied_store(answers: &[Answered]) -> Option<Finding> {
     let mut pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
     let page = pages.find(|page| {
@@ -367,8 +367,8 @@ fn beside(page: &Page) -> Vec<Trouble> {
     found
 }
 
-/// Returns the troubles that a node reports, without duplicates. If many groups have the same kind,
-/// it lists `EACH_MAX` of them and counts the rest.
+/// Returns the troubles that a node reports, without duplicates. If many groups have the same kind of trouble, the
+/// result lists `EACH_MAX` of those troubles and counts the rest.
 fn of_node(pages: &[Page]) -> Vec<Finding> {
     let mut found: Vec<Finding> = Vec::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();

@@ -51,7 +51,8 @@ const fn state(health: Health) -> (&'static str, &'static str) {
     (tone, health.name())
 }
 
-/// Returns a region's name with its state if that is not healthy, and otherwise with its round trip.
+/// Returns a region's label: its name, followed by its round-trip time if the region is healthy and by its state if
+/// not.
 fn label(bank: &Bank, from: &RegionView, region: &RegionView) -> String {
     match (region.health, bank.round_trip_ns(from, region)) {
         (Health::Healthy, Some(trip)) => format!("{} {}", region.name, time(Some(trip))),

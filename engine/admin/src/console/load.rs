@@ -1,4 +1,4 @@
-//! The console's page with the load of each node, core, group and ledger.
+//! The console page that shows the load of each node, core, group and ledger.
 
 use maud::{Markup, html};
 

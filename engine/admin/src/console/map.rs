@@ -15,8 +15,8 @@ const WIDTH: f64 = 560.0;
 const HEIGHT: f64 = 280.0;
 /// The minimum distance between two markers, in pixels.
 const APART: f64 = 44.0;
-/// The maximum number of markers for which all pairs are connected by lines. With more, only this
-/// node's lines are drawn, and with more than twice as many the labels are omitted.
+/// Up to this number of markers, lines connect all pairs of markers. With more markers, only this node's lines are
+/// drawn. With more than twice this number, the labels are omitted too.
 const MARKERS_FEW: usize = 4;
 
 struct Marker<'a> {

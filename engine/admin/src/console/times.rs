@@ -13,7 +13,7 @@ use crate::words::{ratio, thousands};
 /// The stages whose durations add up to the latency of a write.
 const WAY: &[Stage] = STAGES.split_at(Stage::Server as usize).0;
 
-/// The number of slow writes that are shown, and that of slow reads.
+/// The page shows this many slow writes and this many slow reads.
 const SLOWEST_ROWS: usize = 10;
 
 const fn meaning(view: &View<'_>, stage: Stage) -> &'static str {

@@ -120,7 +120,7 @@ fn is_bank_failing(view: &View<'_>) -> bool {
     troubles.any(|trouble| trouble.is_failure && kinds::concerns_other_regions(&trouble.what))
 }
 
-/// Renders the first trouble of one kind, and names the other nodes that have the same kind.
+/// Renders the first trouble of one kind, and names the other nodes that have a trouble of that kind.
 fn item(kind: &[Found<'_>], wall: u64) -> Markup {
     let (trouble, node) = kind[0];
     let others: Vec<String> = kind[1..]

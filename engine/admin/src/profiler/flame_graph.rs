@@ -14,7 +14,7 @@ const WIDTH_MIN: f64 = 0.5;
 /// The deepest stack that is drawn.
 const DEPTH_MAX: usize = 512;
 
-/// A function with the samples in it and in its callees.
+/// A function, with the number of samples that were taken in the function and in its callees.
 #[derive(Default)]
 struct Call<'a> {
     samples: u64,

@@ -46,8 +46,8 @@ impl Message {
     }
 }
 
-/// Returns the profile of folded stacks that were sampled for this time, or `None` if the text is not
-/// in that format.
+/// Converts folded stacks to a pprof profile. `time` is how long they were sampled. Returns `None` if the text is not
+/// in the folded format.
 #[must_use]
 pub fn pprof(folded: &str, time: Duration) -> Option<Vec<u8>> {
     let new = Message::default;

@@ -29,7 +29,7 @@ static USED: AtomicUsize = AtomicUsize::new(0);
 static LOST: AtomicUsize = AtomicUsize::new(0);
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
-/// The running timers. Only one of these may exist at a time.
+/// The running timers. Only one `Sampling` may exist at a time.
 pub(super) struct Sampling {
     timers: Vec<libc::timer_t>,
     threads: usize,
@@ -58,7 +58,8 @@ impl Sampling {
         })
     }
 
-    /// Begins to sample the thread with this id, which gets the next number.
+    /// Begins to sample the thread with this id. Samples identify the thread by a sequence number, which is assigned
+    /// here.
     pub(super) fn add(&mut self, thread: i32) -> io::Result<()> {
         self.threads += 1;
         match self.add_timer(self.threads - 1, thread) {

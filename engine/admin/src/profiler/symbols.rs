@@ -20,7 +20,7 @@ const ENTRY_OFFSET: u64 = 24;
 
 /// The function names of the running program, which take memory in proportion to its debug information.
 pub(super) struct Symbols {
-    /// The program's debug information, and the distance by which the system has moved its addresses.
+    /// The program's debug information, and the offset at which the system has loaded the program.
     program: Option<(Loader, usize)>,
     /// The address at which the program begins, if the dynamic loader knows it.
     program_start: Option<usize>,
@@ -29,7 +29,7 @@ pub(super) struct Symbols {
 /// An address in a loaded file, as the dynamic loader knows it.
 struct Loaded {
     start: usize,
-    /// The exported function that has the address, or else the file's name in brackets.
+    /// The name of the exported function that contains the address, or else the file's name in brackets.
     name: String,
 }
 
@@ -52,7 +52,8 @@ impl Symbols {
         }
     }
 
-    /// Returns the functions at a return address, from the innermost inlined one to the whole function.
+    /// Returns the functions at a return address, from the innermost inlined function to the function that contains
+    /// them all.
     pub(super) fn functions_at(&self, address: usize) -> Vec<String> {
         // The call itself lies before the address to which it returns.
         let address = address.saturating_sub(1);

@@ -1,4 +1,5 @@
-//! One replica of the test kit: the production state machine inside its sessions, with its files in memory.
+//! One replica of the test kit: the production state machine, wrapped in the layer of client sessions, with its files
+//! in memory.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub(super) struct Entry {
     pub(super) payload: Vec<u8>,
 }
 
-/// Everything about a replica after an entry that must be the same on all replicas.
+/// What the kit observes of a replica after an entry. All of it must be the same on all replicas.
 pub(super) struct Observation {
     pub(super) reply: Vec<u8>,
     pub(super) fields: u128,
@@ -52,7 +53,7 @@ struct Saved {
 
 pub(super) struct Replica {
     pub(super) machine: ExactlyOnce<AppMachine>,
-    /// The number of entries that it has applied.
+    /// The number of entries that the replica has applied.
     pub(super) applied: usize,
     chapters: Vec<Arc<Vec<u8>>>,
     saved: Option<Saved>,
@@ -118,7 +119,7 @@ impl Replica {
         attached.map_err(|error| error.to_string())
     }
 
-    /// Writes one piece of a snapshot, which it begins if there is none. Returns true after the last piece.
+    /// Writes one piece of a snapshot, and begins a snapshot if none is in progress. Returns true after the last piece.
     pub(super) fn save_piece(&mut self, budget: usize) -> Result<bool, String> {
         let mut saving = self.saving.take().unwrap_or_else(|| {
             self.machine.begin_snapshot();

@@ -8,7 +8,7 @@
 //!   group's sessions have a request in flight join one run, and share its buffer and its result.
 //! - Each command is executed exactly once. The client repeats a request until it is answered.
 //! - Separate calls that are in flight together may be executed in any order.
-//! - A command that the state machine refuses is refused alone, because the client splits its batch.
+//! - If the state machine refuses one command, the client splits the batch, so the other commands are still executed.
 //! - While the queue is full, a call is not sent until its caller waits for it and there is room.
 
 mod calls;
@@ -107,14 +107,14 @@ impl BatchClient {
         self.handle.queue.room()
     }
 
-    /// Sends a command, in one batch with the others that wait for its group.
+    /// Sends a command, in one batch with the other commands that wait for the same group.
     pub fn submit(&self, group: GroupId, operation: u8, payload: &[u8]) -> PendingReply {
         let call = Call::Write(operation, Cow::Borrowed(payload));
         PendingReply(Ticket::new(&self.handle, group, call))
     }
 
-    /// Sends any number of commands, which are executed in their order. They are not atomic: each may be
-    /// refused alone, and those of other calls may come between them.
+    /// Sends any number of commands, which are executed in order. The list is not atomic: a single command may be
+    /// refused, and commands of other calls may be executed in between.
     pub fn submit_all(&self, group: GroupId, commands: Commands) -> PendingReplies {
         PendingReplies(Ticket::new(&self.handle, group, Call::Writes(commands)))
     }

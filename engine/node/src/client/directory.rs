@@ -1,5 +1,5 @@
-//! Lets a client follow a state machine whose groups can be split. Such a machine has a *directory*, which
-//! says what each group keeps.
+//! Lets a client use a state machine whose groups can be split. Such a machine has a *directory*, which says which
+//! group keeps which data.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -13,20 +13,20 @@ pub trait GroupDirectory: Any + Debug + Send + Sync {
     /// Returns the number of groups, including those that have been split off.
     fn group_count(&self) -> u64;
 
-    /// Returns the request number that tells a group which version of the directory a read relies on, or
-    /// `None` if the operation is no such read.
+    /// Returns the request number for a read. The number tells the group which version of the directory the read relies
+    /// on. Returns `None` if the operation is not a read that relies on the directory.
     fn read_number(&self, group: GroupId, operation: u8) -> Option<u64>;
 }
 
 impl Client {
-    /// Makes the next reads rely on this directory. A group that has a newer one refuses them with `UnknownGroup`.
+    /// Makes later reads rely on this directory. A group that has a newer directory refuses them with `UnknownGroup`.
     pub fn follow_directory(&mut self, directory: impl GroupDirectory) {
         self.known_groups = directory.group_count();
         self.directory = Some(Box::new(directory));
         self.is_outdated = false;
     }
 
-    /// Forgets the directory, so that groups answer this client's reads even if they have a newer one.
+    /// Forgets the directory, so that a group answers this client's reads even if the group has a newer directory.
     pub fn forget_directory(&mut self) {
         (self.directory, self.is_outdated) = (None, false);
     }
@@ -48,7 +48,7 @@ impl Client {
         self.directory.as_ref()?.read_number(group, operation)
     }
 
-    /// Returns whether a group was split off another, so that some nodes may not know it yet.
+    /// Returns whether a group was created by a split. Some nodes may not know such a group yet.
     pub(super) fn is_later_group(&self, group: u64) -> bool {
         (self.layout.groups..self.known_groups).contains(&group)
     }

@@ -30,22 +30,23 @@ const GRACE_PERIOD: Duration = Duration::from_millis(500);
 pub struct Discovery {
     /// The cluster's nodes, as far as their addresses are known.
     pub layout: Layout,
-    /// The founding id that a node must have for the clients to accept it.
+    /// The founding id (the cluster's unique id) that a node must report for the clients to accept that node.
     pub founding: ExpectedFounding,
     /// The certificates with which the clients connect.
     pub tls: Option<Tls>,
     /// The addresses and host names that the caller has given.
     given: Vec<Place>,
     reported: ReportedNodes,
-    /// The number of nodes that have each group, if that is known to be fewer than all.
+    /// The number of replicas of each group, if it is known that not every node has every group.
     pub copies: Option<u8>,
     /// True if the number of groups is a caller's claim, which no node has confirmed.
     pub is_assumed: bool,
-    /// The application that a node has named. The built-in ledger has none, and a starting node names none.
+    /// The application that a node has reported. It is `None` for the built-in ledger, and if the node was still
+    /// starting.
     pub application: Option<ApplicationNames>,
 }
 
-/// The error for a cluster of which no node answers.
+/// The error when no node of a cluster answers.
 #[derive(Debug, thiserror::Error)]
 #[error("no node of the cluster answers")]
 #[non_exhaustive]
@@ -230,8 +231,8 @@ impl Undiscovered {
     }
 }
 
-/// Queries a node for the id and the configured address of each node of its cluster, itself
-/// included. A node that may be a test copy of another node returns none.
+/// Queries a node for the id and the configured address of each node of its cluster, itself included. A node that may
+/// be running on a test copy of another node's folder returns no members.
 ///
 /// # Errors
 /// Fails if the node does not answer.
@@ -273,13 +274,13 @@ impl ClusterAnswer {
     }
 
     fn address(&self, at: usize) -> Option<SocketAddr> {
-        // A node that listens on all addresses does not know under which one it is reachable.
+        // A node that listens on all addresses does not know at which address it can be reached.
         let address = self.addresses.get(at).copied();
         address.filter(|address| !address.ip().is_unspecified())
     }
 
-    /// Returns the nodes in the order of the groups' preferred leaders, each at the address where
-    /// it was last `found`, or else at the one that the cluster reports.
+    /// Returns the nodes in the order of the groups' preferred leaders. Each node has the address at which it was last
+    /// `found`, or else the address that the cluster reports.
     fn located(&self, found: &[NodeAddress]) -> Vec<NodeAddress> {
         let locate = |(at, &id): (usize, &u32)| {
             let last_found = found.iter().rfind(|node| node.id == id);

@@ -1,5 +1,5 @@
-//! Tracks the groups' leaders, and chooses the node for each attempt of a request and the pause before the next.
-//! All clients use it, and so does the built-in ledger's coordinator.
+//! Tracks the groups' leaders. For each attempt of a request, it chooses the node and the pause before the next
+//! attempt. All clients use this module, and so does the built-in ledger's coordinator.
 //!
 //! - A request goes to the last known leader of its group, or else to the nodes in the group's
 //!   order of preferred leaders. Nodes that have failed to answer come last.
@@ -23,17 +23,18 @@ pub const PAUSE_NS_MAX: u64 = 100_000_000;
 /// The node that has failed last is skipped for this many attempts, which take about a second.
 /// The reason is that a restarting node accepts connections but does not answer.
 const TRIES_ELSEWHERE: u32 = 24;
-/// After this time, that node is no longer skipped, because it may be the only one that a client can reach.
+/// After this time, the node that failed last is no longer skipped, because it may be the only node that a client can
+/// reach.
 const SKIPPED_NS: u64 = 10_000_000_000;
 /// The number of redirects that a request follows in a row. It then pauses and tries the next node,
 /// because an election is in progress or outdated nodes name each other as the leader.
 const REDIRECTS_MAX: u32 = 2;
 
-/// Returns the pause before the next attempt of a request that has had `tries`, and has waited this long.
+/// Returns the pause before the next attempt of a request that has had `tries` attempts and has waited `waited_ns`.
 #[must_use]
 pub fn pause_ns(tries: u32, waited_ns: u64) -> u64 {
     let doubled = PAUSE_NS_MIN << tries.min(10);
-    // An election may end within a tenth of a second, so a pause adds only about a quarter to the time waited.
+    // An election may end within a tenth of a second, so cap the pause at about a quarter of the time waited so far.
     doubled.min(PAUSE_NS_MIN + waited_ns / 4).min(PAUSE_NS_MAX)
 }
 
@@ -82,8 +83,10 @@ impl<N: Copy + Ord> Leaders<N> {
         self.failures.insert(node, now);
     }
 
-    /// Returns the node to ask while a group's leader is unknown. `ranked` are the nodes in the group's order of
-    /// preferred leaders, `turn` counts through them, and the request has had `tries` attempts.
+    /// Returns the node to ask while a group's leader is unknown.
+    ///
+    /// `ranked` lists the nodes in the group's order of preferred leaders. `turn` selects the next node from that list.
+    /// `tries` is the number of attempts so far.
     ///
     /// # Panics
     /// If `ranked` is empty.

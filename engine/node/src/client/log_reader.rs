@@ -35,8 +35,8 @@ pub struct LogEntry {
 /// A run of consecutive entries from a group's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEntries {
-    /// The entries, in order and without a gap. If empty: no entry from the requested index up to
-    /// `next` is kept, or the next one does not exist yet.
+    /// The entries, in order and without a gap. The list is empty if the entries from the requested index up to `next`
+    /// are no longer kept, or if the requested entry does not exist yet.
     pub entries: Vec<LogEntry>,
     /// The index from which the next read should continue.
     pub next: u64,

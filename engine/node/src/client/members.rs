@@ -1,8 +1,8 @@
 //! The client's side of membership changes: it queries a cluster's nodes, submits a change, and
 //! formats the folder of a joining node.
 //!
-//! The founding layout remains the cluster's identity. A joining node stores that layout with
-//! itself appended.
+//! The *founding layout*, with which the cluster was first formatted, remains the cluster's identity. A joining node
+//! stores that layout with itself appended.
 
 use std::fs::File;
 use std::io::{Error, ErrorKind};
@@ -90,10 +90,11 @@ pub fn head(operation: u8) -> RequestHead {
     }
 }
 
-/// Formats `dir` for a node that joins a running cluster at the address `endpoint`. `nodes` lists the
-/// current members. `options` must contain the founding layout, whether or not this node is a
-/// founder. If the cluster was restored, `origin` names that backup, and [`Origin::noted_in`] finds it
-/// in [`Progress::founding`].
+/// Formats `dir` for a node that joins a running cluster at the address `endpoint`.
+///
+/// `nodes` lists the current members. `options` must contain the founding layout, whether or not this node is in that
+/// layout. If the cluster was restored, `origin` names that backup, and [`Origin::noted_in`] finds it in
+/// [`Progress::founding`].
 ///
 /// # Errors
 /// Returns the errors of [`crate::format`].
@@ -118,8 +119,8 @@ pub fn format_joining(
     for (rank, node) in listed.iter_mut().enumerate() {
         let known = nodes.nodes.iter().find(|known| known.id == node.id);
         let mut named = known.and_then(|known| known.place.parse::<Place>().ok());
-        // A node may have taken over the address of a founder that is gone or has moved. That founder
-        // then gets a placeholder address.
+        // A node may have taken over the address of a founder (a node of the founding layout) that is gone or has
+        // moved. That founder then gets a placeholder address.
         let reported_address = known.and_then(|known| known.address);
         let reported_address = reported_address.filter(|reported_address| {
             let mut others = taken.iter();

@@ -26,8 +26,8 @@ use crate::config::clock::SystemClock;
 const LATE_WAIT: Duration = Duration::from_millis(1);
 
 impl Client {
-    /// Sends idempotent requests to their groups' leaders without waiting for one another, and
-    /// returns the replies in the same order. A request that fails or times out has `None`.
+    /// Sends idempotent requests to their groups' leaders in a pipeline, and returns the replies in the same order. A
+    /// request that fails or times out gets `None`.
     pub fn request_all(&mut self, requests: &[Ask]) -> Vec<Option<Bytes>> {
         let (mut results, began) = (vec![None; requests.len()], SystemClock.now());
         let mut open =
@@ -75,7 +75,7 @@ impl Client {
         }
     }
 
-    /// Reads one node's replica, or the leader's if that node has none. Returns the reply, and the
+    /// Reads from the replica on one node, or from the leader if that node has no replica. Returns the reply, and the
     /// group's leader as the answering node knows it.
     pub fn read_with_leader(
         &mut self,
@@ -120,8 +120,8 @@ impl Client {
         })
     }
 
-    /// Returns two values from the status of a group's leader: the section `backup`, and the number of
-    /// the first file of old transfers that the group has lost.
+    /// Returns two values from the status of a group's leader: the section `backup`, and the number of the first lost
+    /// file among the group's files of old transfers.
     pub fn losses_at_leader(&mut self, group: u64) -> Option<(serde_json::Value, Option<u64>)> {
         let nodes = Vec::from_iter(self.layout().nodes.iter().map(|node| NodeId(node.id)));
         nodes.into_iter().find_map(|node| {
@@ -148,7 +148,7 @@ impl Client {
     /// Fails if no node answers.
     pub fn is_encrypted(&self) -> Result<bool, ClientError> {
         let mut known = Err(ClientError::TimedOut(None));
-        // Nodes that have answered before are asked alone, so that one that is down causes no delay.
+        // If some nodes have answered before, ask only those, so that a node that is down causes no delay.
         let mut nodes = BTreeSet::from_iter(self.connections.keys().map(|(node, _)| *node));
         if nodes.is_empty() {
             nodes.extend(self.layout.nodes.iter().map(|node| NodeId(node.id)));

@@ -1,6 +1,6 @@
 //! The bounded queue between the callers of a client and its worker, which sends their calls in batches.
 //!
-//! - A caller wakes the worker only if that sleeps and waits for a call.
+//! - A caller wakes the worker only if the worker is asleep and waiting for a call.
 //! - When the last handle is dropped, the worker ends and every waiting call fails.
 
 use std::io;
@@ -38,7 +38,8 @@ pub struct Queue<C> {
 }
 
 impl<C: Default> Queue<C> {
-    /// Creates a queue whose calls are charged to `queued`. `fail` gets the calls that are left at its end.
+    /// Creates a queue that counts the bytes of its calls in `queued`. When the queue is closed, the remaining calls
+    /// are passed to `fail`.
     #[must_use]
     pub fn new(queued: Arc<AtomicUsize>, fail: fn(C)) -> Arc<Self> {
         Arc::new(Self {
@@ -49,7 +50,7 @@ impl<C: Default> Queue<C> {
         })
     }
 
-    /// Locks the waiting calls. No code that may panic must run under the lock.
+    /// Locks the waiting calls. Code that may panic must not run under the lock.
     pub fn lock(&self) -> MutexGuard<'_, Waiting<C>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -82,7 +83,7 @@ impl<C: Default> Queue<C> {
     }
 }
 
-/// A call's bytes in its client's queue, which are free again when this value is dropped.
+/// The bytes that a call occupies in its client's queue. Dropping this value releases them.
 #[derive(Debug)]
 pub struct Charge(Arc<AtomicUsize>, usize);
 
@@ -142,7 +143,7 @@ pub fn next_identity(last: &mut u128) -> u128 {
 }
 
 impl<C: Default> Handle<C> {
-    /// Returns the handle to a worker that gets a turn after each call of `wake`.
+    /// Returns the handle to a worker. Calling `wake` must make the worker run.
     #[must_use]
     pub const fn new(queue: Arc<Queue<C>>, wake: Wake) -> Self {
         Self {
@@ -182,7 +183,7 @@ impl<C: Default> Drop for Handle<C> {
         self.queue.stop.store(true, Ordering::Release);
         self.wake.wake();
         if let Some(thread) = self.thread.take() {
-            // After a panic of the thread, waiting callers get their error below.
+            // If the thread has panicked, the waiting callers still get an error when the queue is closed below.
             drop(thread.join());
         }
         self.queue.close();

@@ -1,7 +1,8 @@
-//! Fetches the revocations of a node's peers, so that a certificate or a token which one node knows as revoked is
-//! refused by all of them, also by a new member or a node with a new disk.
+//! Fetches the revocations of a node's peers. If one node knows that a certificate or a token is revoked, all nodes
+//! then refuse it, including a new member or a node with a new disk.
 //!
-//! A node asks for the hash of a peer's list, and fetches the list only if it has not taken that one already.
+//! A node asks for the hash of a peer's list, and fetches the list only if it has not already fetched a list with that
+//! hash.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,8 @@ use crate::runtime::service_thread::ServiceThread;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time after which a starting node asks no further peer.
 const CATCH_UP_NS: u64 = 2_000_000_000;
-/// The limit on the pages of one document, which has room for several of the longest lists.
+/// The maximum number of pages in a peer's document of revocations. That is enough for several lists of the maximum
+/// length.
 const PAGES_MAX: u64 = 512;
 
 /// The state with which one node fetches its peers' lists of revoked certificates and tokens.

@@ -4,8 +4,8 @@
 //! reported, and queries which node listens there. An address is therefore used for a node only
 //! after that node has answered at it, even if several nodes have exchanged their addresses.
 //!
-//! - Each node is queried on the thread that has looked its name up, so a slow name server or a dead
-//!   machine delays neither the client nor the other queries. A name has at most one such thread.
+//! - Each node is queried on the thread that resolved its host name, so a slow name server or a dead machine delays
+//!   neither the client nor the other queries. A name has at most one such thread.
 //! - An address that the caller has given wins over one that the cluster reports, because the caller
 //!   may be in a different network.
 
@@ -29,13 +29,14 @@ use crate::network::tls::Tls;
 
 /// The timeout for connecting to one node, and again for its answer.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
-/// The time without a result after which a request makes its client search.
+/// A client starts a search when a request has had no result for this long.
 pub const OVERDUE_NS: u64 = 1_000_000_000;
 /// The pause between two rounds. It doubles up to the maximum, so that waiting clients add little
 /// load to a slow cluster.
 const PAUSE_MIN_NS: u64 = 500_000_000;
 const PAUSE_MAX_NS: u64 = 4_000_000_000;
-/// How often a client in use asks for new nodes, which it needs once the known ones have gone.
+/// How often an active client asks for new nodes. The client needs them once the nodes that it knows have left the
+/// cluster.
 const REFRESH_NS: u64 = 3_000_000_000;
 /// The maximum number of nodes that a search remembers, including removed ones.
 const NODES_MAX: usize = 256;
@@ -51,8 +52,8 @@ pub enum Reply {
 
 type Outcome = (Place, Result<(NodeAddress, ClusterAnswer), ClientError>);
 
-/// The address or host name of each node, as the cluster has reported it. Clones share their content, so that a client
-/// that is idle knows of the nodes that a related one has learned of.
+/// The address or host name of each node, as the cluster has reported it. Clones share their content, so an idle client
+/// also knows the nodes that a related client has discovered.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportedNodes(Arc<Mutex<BTreeMap<u32, Place>>>);
 
@@ -101,7 +102,7 @@ pub struct Search {
     /// The mutex is never contended. It only keeps the clients that hold a search `Sync`.
     outcomes: Mutex<Receiver<Outcome>>,
     next_round: Time,
-    /// The time from which the next node that answers is asked for new nodes.
+    /// After this time, the client asks the next node that answers for newly joined nodes.
     refresh_at: Time,
     pause_ns: u64,
 }
@@ -174,8 +175,8 @@ impl Search {
         is_known
     }
 
-    /// From time to time, queries a node that has just answered, and then the new nodes that it names. The other
-    /// nodes keep their addresses.
+    /// From time to time, asks a node that has just answered for its list of nodes, and then queries the new nodes in
+    /// that list. The known nodes keep their addresses.
     pub(super) fn refresh(&mut self, layout: &Layout, node: NodeId, now: Time) {
         if now < self.refresh_at {
             return;
@@ -192,7 +193,7 @@ impl Search {
         }
     }
 
-    /// Enters the next node that has joined or moved into the layout, and returns its index there.
+    /// Takes the next node that has joined or moved, records it in the layout, and returns its index in the layout.
     pub(super) fn adopt(&mut self, layout: &mut Layout) -> Option<usize> {
         loop {
             let found = self.found()?;
@@ -219,7 +220,8 @@ impl Search {
         }
     }
 
-    /// Returns the next reply, or `None` if all addresses have replied or none does within `wait`.
+    /// Returns the next reply. Returns `None` if all addresses have replied already, or if no reply arrives within
+    /// `wait`.
     pub fn next_reply(&mut self, wait: Duration) -> Option<Reply> {
         while !self.waiting.is_empty() {
             let outcomes = self

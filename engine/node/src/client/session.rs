@@ -1,5 +1,5 @@
-//! A client's end of its [session](machine::sessions) with one group, which numbers its requests and knows
-//! when one may be sent again under another number.
+//! A client's end of its [session](machine::sessions) with one group. The session numbers the client's requests, and
+//! knows when a request may be sent again under another number.
 
 use machine::sessions::{FORGOTTEN, WANTS_SESSION, session_and_request};
 use net::request::{ReplyHead, RequestHead, Status};
@@ -28,15 +28,17 @@ pub(super) enum Heard {
     Status,
     /// The request was not executed, and is sent again at once under another number.
     Again,
-    /// The group refuses this attempt, but may execute an earlier one, or has done so.
+    /// The group refuses this attempt, but it may have executed an earlier attempt, or may still execute one.
     RefusedInDoubt,
     /// The request may have been executed, and must not be sent again.
     Unknown,
 }
 
 impl Session {
-    /// Returns the session of a client whose identity another may have too. Both can be offered the same session, so
-    /// each counts from a random number, and neither is given the stored reply to a request of the other.
+    /// Returns a session for a client that may share its identity with another client.
+    ///
+    /// The group may offer the same session to both clients. Each client therefore starts at a random request number,
+    /// so that neither gets the stored reply to the other's request.
     pub(super) fn of_shared_identity() -> Self {
         let random = random_identity().map_or_else(|_| SystemClock.wall() as u32, |id| id as u32);
         Self {
@@ -65,8 +67,8 @@ impl Session {
         self.is_out || self.is_in_doubt
     }
 
-    /// Returns the head with the next request number of the session, or marked as a request for a
-    /// session if there is none yet.
+    /// Puts the session's next request number into the head. If there is no session yet, marks the head as a request
+    /// for a session.
     pub(super) const fn label(&self, mut head: RequestHead) -> RequestHead {
         match self.number {
             Some(number) => head.number = number,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Passes a result from a worker to the waiting callers. No function that it is given may panic.
+/// Passes a result from a worker to the waiting callers. The closures that are passed to its methods must not panic.
 #[derive(Debug, Default)]
 pub struct Slot<T> {
     state: Mutex<State<T>>,
@@ -25,7 +25,8 @@ struct State<T> {
 #[derive(Debug, Default)]
 struct Wakers(Option<Waker>, Vec<Waker>);
 
-/// A task's position among those that wait for one slot, so that it is listed once however often it polls.
+/// A task's position among the tasks that wait for one slot. It ensures that the task is listed only once, however
+/// often it polls.
 #[derive(Debug, Default)]
 pub struct Turn(Option<usize>);
 
@@ -79,7 +80,7 @@ impl<T> Slot<T> {
         access(&mut self.state().content)
     }
 
-    /// Stores the result, which happens once.
+    /// Stores the result. A slot is filled only once.
     pub fn fill(self: Arc<Self>, store: impl FnOnce(&mut T)) -> Filled<T> {
         let mut state = self.state();
         store(&mut state.content);

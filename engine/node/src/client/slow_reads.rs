@@ -48,7 +48,7 @@ impl Wait {
         left(self.until)
     }
 
-    /// Handles a reply that is not the one to the request.
+    /// Handles a reply to something other than the awaited request, such as the probe.
     pub(super) fn handle_other_reply(&mut self, reply: &ReplyHead, body: &[u8]) {
         if reply.id == self.probe.id && body == IN_PROGRESS {
             self.until = self.latest.min(SystemClock.now().plus(self.timeout_ns));

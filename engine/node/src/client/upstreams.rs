@@ -140,10 +140,10 @@ struct Upstream {
     in_flight: usize,
     /// The body size of each unanswered request in the channel, by request id.
     behind: FxHashMap<u64, usize>,
-    /// True if reading stopped because no receive buffer was free. The caller must retry, since the
-    /// kernel sends no further event.
+    /// True if reading stopped because no receive buffer was free. The caller must retry, since the kernel sends no
+    /// further event.
     starved: bool,
-    /// The reason for the other end's last permanent refusal of a connection.
+    /// The reason that the other end gave when it last refused a connection permanently.
     refused: Option<SessionError>,
     /// True if the other end does not support TLS and plain TCP is allowed, so the next connection
     /// uses plain TCP.
@@ -228,9 +228,10 @@ impl Upstreams {
         }
     }
 
-    /// Adds an upstream for each new peering port. Returns the open upstreams to ports that are no
-    /// longer in the map of regions, which the caller must [close](Self::lose). Each port comes with its
-    /// node index, and with whether the present map has it.
+    /// Adds an upstream for each new peering port. Each item of `ports` is a node index, a port, and whether the
+    /// current map of regions has that port.
+    ///
+    /// Returns the open upstreams whose ports are no longer in the map. The caller must [close](Self::lose) them.
     pub fn reach<'a>(
         &mut self,
         tls: Option<Reception>,
@@ -269,9 +270,11 @@ impl Upstreams {
         upstream.region.map(|(_, region)| (region, fault))
     }
 
-    /// Returns the upstreams that have not answered for too long, and that lead to a remote region or
-    /// to a node's former address. The kernel may take minutes to detect such a dead connection. A
-    /// connection is also useless if another node has taken over the address.
+    /// Returns the upstreams whose connections seem dead: they lead to a remote region or to a node's former address,
+    /// and have not answered for too long.
+    ///
+    /// The kernel may take minutes to detect such a dead connection. A connection is also useless if another node has
+    /// taken over the address.
     pub fn dead(&self, now: Time) -> Vec<usize> {
         let is_dead = |upstream: &Upstream| {
             let silent = upstream.silent_since;
@@ -484,9 +487,10 @@ impl Upstreams {
         }
     }
 
-    /// Makes a ledger client reach a node through channels, which like connections leave it to the
-    /// cores to limit the bytes of requests. Returns the node index and core of each connection that
-    /// was dropped for them, with its unanswered requests.
+    /// Makes a ledger client reach a node through in-process channels in place of connections.
+    ///
+    /// As with connections, only the cores limit the bytes of requests. Returns the node index and the core of each
+    /// connection that this drops. The unanswered requests on those connections are dropped too.
     pub fn open_channels(&mut self, local: &NodeChannels, now: Time) -> Vec<(usize, u16)> {
         let is_local = |upstream: &Upstream| upstream.node == local.node;
         if let Some(at) = self.upstreams.iter().position(is_local) {
@@ -554,7 +558,7 @@ impl Upstreams {
         lives
     }
 
-    /// Records that an upstream's core cannot be reached, unless it has completed the handshake.
+    /// Records that an upstream's core cannot be reached. Does nothing if the upstream has completed its handshake.
     fn doubt_cores(&mut self, at: usize, now: Time) {
         let (core, welcome) = (self.upstreams[at].core, self.upstreams[at].welcome());
         if welcome.is_none_or(|welcome| welcome.core != core) {
@@ -565,7 +569,7 @@ impl Upstreams {
     /// Returns a refusal that makes retrying pointless: either the certificate does not allow the
     /// operation, or every node has refused permanently. Each refusal is returned only once.
     pub fn take_refusal(&mut self) -> Option<SessionError> {
-        // If one node finds that the certificate does not allow an operation, all nodes will.
+        // If one node finds that the certificate does not allow an operation, all nodes will find the same.
         let is_final = |refused: &SessionError| {
             matches!(refused, SessionError::ToldOff(Refusal::NotAllowed(1..)))
         };

@@ -121,11 +121,11 @@ impl From<&str> for ColdOptions {
     }
 }
 
-/// The options for a node's old history (past transfers that are not in memory): the disk space that it
-/// may use, and a previous object store from which it can be read.
+/// The options for a node's old history, which is the past transfers that are not in memory. They limit its disk space,
+/// and may name a previous object store from which it can be read.
 #[derive(Clone, Debug, Default)]
 pub struct OldHistoryOptions {
-    /// The most bytes that stay on the disk once the object store has them.
+    /// The maximum bytes of old history that stay on the disk after they have been uploaded to the object store.
     pub disk_bytes_max: Option<u64>,
     /// The address of the previous object store.
     pub previous_store: Option<String>,
@@ -136,8 +136,8 @@ pub struct OldHistoryOptions {
 pub struct Periods {
     /// The period under most loads.
     pub usual: u64,
-    /// The period under a sustained light load, when the fees for requests make up all of the object
-    /// store's cost. The value 0 means that the usual period holds for every load.
+    /// The period under a sustained light load, where request fees are practically the whole cost of the object store.
+    /// With 0, the usual period applies to every load.
     pub light: u64,
 }
 

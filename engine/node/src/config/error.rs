@@ -292,7 +292,7 @@ pub enum EngineError {
         /// The state machine's explanation.
         reason: String,
     },
-    /// The node has stopped in good order, but its backup may lack changes that were acknowledged.
+    /// The node has stopped cleanly, but its backup may lack changes that were acknowledged.
     #[error(
         "the node has stopped, but its backup {}: {cause}; keep the data folders, and start the nodes again when the store works",
         .newest.map_or("has no known restore point".to_owned(), |time| format!("ends at {}", backup::catalog::utc(time)))
@@ -300,7 +300,7 @@ pub enum EngineError {
     BackupIncomplete {
         /// The time of the newest restore point that the node knows, in nanoseconds since the Unix epoch.
         newest: Option<u64>,
-        /// The reason why there is no later one.
+        /// The reason why there is no later restore point.
         cause: String,
     },
     /// A core panicked, which is a bug. The other cores were stopped.

@@ -7,16 +7,19 @@
 use shard::setup::AcceptanceEnd;
 pub use shard::setup::Accepted;
 
-/// The losses that the operator declares for one start. A [`Supervisor`](crate::Supervisor) ignores an acceptance or a take-over
-/// that an earlier start has used up, until it has been started without it.
+/// The losses that the operator declares for one start of a node.
+///
+/// An accepted loss or a take-over (`takes_over`) counts only once. After a start has used it, a
+/// [`Supervisor`](crate::Supervisor) ignores it until the node has been started once without it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Losses {
-    /// The disk is new, or has an earlier state than this node has acknowledged.
+    /// True if the disk is new, or has an older state than this node has acknowledged.
     pub is_disk_lost: bool,
     /// Groups that may continue from the most up-to-date log that is left on any reachable node.
     pub accepted: Accepted,
-    /// The cluster is the real one, and writes to its object store even if its folders are copies.
+    /// True if this cluster is the real one and not a test copy. It then writes to its object store even if its folders
+    /// are copies.
     pub takes_over: bool,
     /// The callback that records the acceptance as used.
     pub(crate) acceptance_end: Option<AcceptanceEnd>,
@@ -30,7 +33,8 @@ impl Losses {
         self
     }
 
-    /// Declares that the cluster is the real one, and that the original of its folders never runs again.
+    /// Declares that this cluster is the real one, and that the cluster from which its folders were copied will never
+    /// run again.
     #[must_use]
     pub fn taking_over(mut self, takes_over: bool) -> Self {
         self.takes_over = takes_over;

@@ -1,7 +1,8 @@
 //! The miniature configuration, with which a test reaches old history and restore points in seconds.
 //!
-//! It exists only in builds with the feature `testing`. There the variable `QUORATE_MINIATURE` turns it
-//! on, and gives the rows of a chapter. Every process that opens a cluster's files needs the same value.
+//! It exists only in builds with the feature `testing`. In such a build, the environment variable `QUORATE_MINIATURE`
+//! turns it on. The variable's value is the number of rows in a chapter (a file of old rows). Every process that opens
+//! a cluster's files needs the same value.
 
 /// Returns whether this process has the miniature configuration.
 #[must_use]

@@ -39,8 +39,7 @@ const KEYS: &[Key] = &[Key {
     within: &[Key::plain("id"), Key::plain("address")],
 }];
 
-/// The addresses of nodes, and this node's listening address, as far as they differ from the
-/// layout.
+/// The addresses of nodes, and this node's listening address, where they differ from the layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     nodes: BTreeMap<u32, Place>,
@@ -148,8 +147,8 @@ impl Addresses {
         let mut layout = layout.clone();
         for (&id, endpoint) in &self.nodes {
             let Some(node) = layout.nodes.iter_mut().find(|node| node.id == id) else {
-                // A node that joined after formatting is only in the groups' configurations and not in
-                // the layout, so skip it.
+                // Skip a node that joined after formatting. It is only in the groups' configurations, not in the
+                // layout.
                 continue;
             };
             *node = NodeAddress {

@@ -41,8 +41,8 @@ impl KnownCores {
         self.certain_until = now.plus(CERTAIN_NS);
     }
 
-    /// Records that a core cannot be reached. If it is core 0, requests are routed by the last reported
-    /// number of cores again.
+    /// Records that a core cannot be reached. If that core is core 0, routing returns to the number of cores that the
+    /// node last reported.
     pub fn miss(&mut self, core: u16, now: Time) {
         self.is_doubted = core > 0 && now >= self.certain_until;
     }

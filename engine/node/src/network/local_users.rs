@@ -1,8 +1,8 @@
 //! Admits a connection without credentials only if it comes from a process of an allowed user of
 //! this machine. All ports of a node, and `quorate proxy`, share this rule.
 //!
-//! - A separate thread asks the kernel, once for all connections that wait, so that open connections
-//!   are served meanwhile.
+//! - A separate thread asks the kernel who owns the waiting connections, in one batch. Open connections are served
+//!   meanwhile.
 //! - If the owner of the other end cannot be established, the connection is refused.
 
 mod owners;
@@ -29,8 +29,8 @@ const TABLE: &str = "/proc/net/tcp";
 /// The maximum number of connections that wait in one [`UserCheck`].
 const WAITING_MAX: usize = 64;
 
-/// The headers by which proxies mark the HTTP requests that they forward. The user and the certificate
-/// of such a request's connection are the proxy's, and not the sender's.
+/// The headers by which proxies mark the HTTP requests that they forward. For such a request, the connection's user and
+/// certificate identify the proxy and not the original sender.
 pub const PROXY_HEADERS: [&str; 6] = [
     "forwarded",
     "via",
@@ -54,7 +54,7 @@ impl LocalUsers {
     }
 }
 
-/// The reason why a connection does not count as that of an allowed user.
+/// The reason why a connection is not accepted as coming from an allowed user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Stranger {
@@ -80,7 +80,7 @@ type Question = (Option<Ends>, Box<dyn FnOnce(Owner) + Send>);
 pub struct UserChecker(Sender<Question>);
 
 impl UserChecker {
-    /// Starts the thread, which inherits the caller's processors.
+    /// Starts the thread, which inherits the caller's CPU affinity.
     ///
     /// # Errors
     /// Fails if the kernel's tables cannot be opened, or if the system cannot start a thread.
@@ -108,7 +108,7 @@ impl UserChecker {
         Ok(Self(questions))
     }
 
-    /// Returns the allowed user of an accepted connection.
+    /// Returns the id of the user at the other end of an accepted connection, if that user is allowed.
     ///
     /// # Errors
     /// Returns the reason to refuse the connection.
@@ -162,7 +162,7 @@ fn unless_reset(socket: &impl AsFd, owner: Owner) -> Owner {
     ends_of(socket).map_or(Err(Stranger::Closed), |_| owner)
 }
 
-/// A connection, the caller's tag for it, and its allowed user or the reason to refuse it.
+/// A connection, the caller's tag for it, and either the id of its user or the reason to refuse it.
 pub type Checked<T> = (TcpStream, T, Result<u32, Stranger>);
 
 /// The connections of one event loop that wait for their check.
@@ -172,7 +172,7 @@ pub struct UserCheck<T> {
     waker: Arc<Waker>,
     waiting: VecDeque<(TcpStream, T)>,
     answers: Sender<Owner>,
-    /// The answers, which have the order of `waiting`.
+    /// The answers, in the same order as `waiting`.
     answered: Receiver<Owner>,
 }
 
@@ -192,7 +192,7 @@ impl<T> UserCheck<T> {
         self.waiting.len() < WAITING_MAX
     }
 
-    /// Begins the check of a connection. Without room for it, the connection is closed.
+    /// Begins the check of a connection. If the queue is full, the connection is closed.
     pub fn submit(&mut self, stream: TcpStream, tag: T) {
         if !self.has_room() {
             return;

@@ -1,5 +1,5 @@
-//! The files in which a node remembers revoked certificates and tokens, so that neither a lost list nor an
-//! older copy of it admits them again.
+//! The files in which a node remembers revoked certificates and tokens. They stay revoked even if the operator's
+//! revocation list is lost or replaced by an older copy.
 
 mod exchange;
 
@@ -11,7 +11,7 @@ use crate::config::files::replace_file;
 use crate::config::text;
 pub use crate::network::revocations::exchange::{Refusals, Revocations, RevokedTokens};
 
-/// The size limit of a file, which has room for several of the longest lists.
+/// The size limit of a file. It is enough for several revocation lists of the maximum length.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A file of revoked certificates or tokens in a data folder. Revocations are never removed, so their
@@ -58,7 +58,8 @@ impl RevocationFile {
         replace_file(&self.dir, self.name, text)
     }
 
-    /// Replaces the file durably by `text`, which has `count` revocations, unless it has them already.
+    /// Durably replaces the file by `text`, which has `count` revocations. Does nothing if the file already has that
+    /// many.
     ///
     /// # Errors
     /// Fails if the file cannot be written. The next call then tries again.

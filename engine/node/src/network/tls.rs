@@ -29,8 +29,8 @@ pub use crate::network::tls::folder::{
     AUTHORITIES_BYTES_MAX, LIST_BYTES_MAX, PEM_BYTES_MAX, certificate_in, certificate_path,
 };
 
-/// How often the files are checked. An error is reported when it is seen twice, because files are
-/// replaced one after the other.
+/// How often the files are checked. An error is reported only when it is seen twice, because the files are replaced one
+/// after the other and may briefly not match.
 fn look_every() -> Duration {
     Duration::from_millis(if miniature::is_on() { 250 } else { 4_000 })
 }
@@ -75,8 +75,8 @@ pub enum TlsError {
 #[derive(Clone, Debug)]
 pub struct Tls {
     watched: Arc<Watched>,
-    /// True while the node that owns these certificates also speaks without TLS. Its own clients then do so too,
-    /// because they must reach the nodes that have no certificates yet.
+    /// True while the node that owns these certificates also accepts connections without TLS. The node's own clients
+    /// may then connect without TLS too, to reach the nodes that have no certificates yet.
     pub takes_plain: bool,
 }
 
@@ -186,7 +186,7 @@ impl Watched {
             // Apply the revocation list even while another file in the folder is unusable.
             if let Ok(revoked) = folder.read_revoked() {
                 let old = in_force.clone();
-                // The error that is returned already says that the folder needs attention.
+                // Ignore an error here, because the error that this function returns already reports the folder.
                 let _ = self.credentials.reload(&Files { revoked, ..old }, now);
             }
             error.to_string()
@@ -211,8 +211,8 @@ impl Watched {
         Ok(())
     }
 
-    /// Records the result of a reload. `seen` holds the previous one's error, because an error is
-    /// reported only when it occurs twice in a row.
+    /// Records the result of a reload. `seen` holds the error of the previous reload, because an error is reported only
+    /// when it occurs twice in a row.
     fn report(&self, trouble: Option<String>, seen: &mut Option<String>) {
         let mut reported = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         if trouble.is_none() || trouble == *seen {

@@ -1,4 +1,5 @@
-//! What a node must know about the requests of its state machine, and what it runs beside the cores.
+//! Describes an application to its node: what the node must know about the state machine's requests, and what it runs
+//! beside the cores.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -36,8 +37,8 @@ pub struct Application {
     /// True if a stop ends with [`BackupIncomplete`](crate::EngineError::BackupIncomplete), and not only with a
     /// warning, when the backup lacks the last changes.
     pub demands_last_backup: bool,
-    /// A name that peers compare in their handshake. Nodes with different names, or with and without one, refuse each
-    /// other, so a running cluster cannot add it.
+    /// A name that peers compare in their handshake. Nodes refuse each other if their names differ, or if only one of
+    /// them has a name. A running cluster therefore cannot add a name.
     pub shared_name: Option<&'static str>,
     /// The parts that only the built-in ledger has.
     pub ledger: Option<LedgerParts>,
@@ -93,7 +94,8 @@ pub trait ApplicationCounters: Debug + Send + Sync {
     fn read(&self) -> Vec<(&'static str, u64)>;
 }
 
-/// The built-in ledger's code that a node calls. Monitors show accounts and transfers only for a node that has it.
+/// The functions of the built-in ledger that a node calls. Monitors show accounts and transfers only for a node that
+/// has these functions.
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerParts {
     /// Finds the accounts and ledgers that a request names.

@@ -14,8 +14,10 @@ use crate::restore_points::{BackupThreads, RestorePoints, rebuilding};
 use crate::telemetry::backup::BackupAge;
 
 impl NodeBuilder {
-    /// Tells the backup how to handle a state machine that implements backup barriers itself, as the built-in
-    /// ledger does. Other state machines do not need this call.
+    /// Tells the backup how to handle a state machine that implements backup barriers (the log entries that mark
+    /// restore points) itself, as the built-in ledger does.
+    ///
+    /// Other state machines do not need this call.
     pub fn restorable(mut self, machines: Arc<dyn Restorable>) -> Self {
         self.restorable = Some(machines);
         self

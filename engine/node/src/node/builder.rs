@@ -122,7 +122,7 @@ impl NodeBuilder {
         Self { security, ..self }
     }
 
-    /// Sends the node's reports and events to a monitor that no other node has used.
+    /// Sends the node's reports and events to this monitor. No other node may have used the monitor.
     pub fn monitor(self, monitor: Option<Monitor>) -> Self {
         Self { monitor, ..self }
     }
@@ -136,7 +136,7 @@ impl NodeBuilder {
         Ok(self)
     }
 
-    /// Fails if the node has keys, and would page its accounts out in clear.
+    /// Fails if the node has encryption keys but would page its accounts out unencrypted.
     fn check_accounts(&self) -> Result<(), EngineError> {
         let Some(folder) = self.security.keys().and(self.clear_accounts.as_ref()) else {
             return Ok(());
@@ -146,7 +146,8 @@ impl NodeBuilder {
         Err(EngineError::file("keep accounts in", folder)(cause))
     }
 
-    /// Makes the first checks, sets up the process and the monitor, and reads whose data the folder has.
+    /// Makes the first checks, sets up the process and the monitor, and reads which state machine the folder belongs
+    /// to.
     fn prepare(&self, machine: &'static str) -> Result<NodeFounding, EngineError> {
         self.check_accounts()?;
         self.check_gateway()?;
@@ -200,7 +201,8 @@ impl NodeBuilder {
         Ok(node)
     }
 
-    /// Starts the cores, and their helper threads too, because a thread that a core spawns inherits its CPU affinity.
+    /// Starts the cores and their helper threads. A core cannot spawn its own helpers, because they would inherit its
+    /// CPU affinity.
     fn start_cores(
         self,
         name: &'static str,

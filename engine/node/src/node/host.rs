@@ -66,7 +66,7 @@ pub(crate) struct Host {
     pub(crate) options: Options,
     /// The data losses that the operator has declared for this start.
     pub(crate) losses: Losses,
-    /// The folder of the core's log; snapshots and chapters are in a folder of it.
+    /// The folder of the core's log. A subfolder holds the snapshots and the chapters (files of old rows).
     pub(crate) path: PathBuf,
     /// The handle to the threads that write and read snapshots and chapters.
     pub(crate) archive_thread: ArchiveThread,
@@ -167,7 +167,7 @@ impl Turn for Hosted {
         let (now, backup) = (clock.now(), self.backup.as_ref());
         let is_awaited = backup.is_some_and(|it| it.awaited_until(now).is_some());
         if is_awaited {
-            // The final restore point needs these operations, which change no data of the application.
+            // Keep serving the operations that the final restore point needs. They change no application data.
             return Some(self.shard.linger(now, &[CLOSE_TIME, MARK_MOMENT]));
         }
         self.shard.leave(now)
@@ -226,8 +226,8 @@ fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
     notices.say(severity, kind, 0, incident.to_string());
 }
 
-/// Returns the function that copies a core's folder before data is discarded because an operator has
-/// accepted a loss, or a replica was outvoted.
+/// Returns the function that copies a core's folder before data is discarded. Data is discarded when an operator has
+/// accepted a loss, or when a replica was outvoted.
 fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
     Box::new(move || {
         let from = core_dir.display();
@@ -252,8 +252,10 @@ fn random_seed() -> u64 {
     u64::from_le_bytes(random.expect("the kernel has random bytes").expose())
 }
 
-/// Returns whether no peer could notice that this node's groups show different times. The cluster was formatted with
-/// `groups` groups, and may have split them.
+/// Returns whether this node is a group's only member in a cluster of several groups. No peer could then notice that
+/// the node's groups show different times.
+///
+/// The cluster was formatted with `groups` groups, and may have split them since.
 fn is_alone_with_several_groups(shard: &CoreShard, groups: u64) -> bool {
     shard
         .replicas()
@@ -383,9 +385,9 @@ impl Host {
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();
         let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
-        // A node with overridden addresses may be a copy running beside its original, and that
-        // cannot be ruled out until the log is read. It must not direct its clients to the original
-        // cluster, so it announces no addresses during recovery.
+        // A node with overridden addresses may be a copy that runs beside its original. Only the log can rule that out.
+        // A copy must not direct its clients to the original cluster, so the node announces no addresses during
+        // recovery.
         let may_be_copy = !self.addresses.is_empty();
         let mut accepting = setup.accepting(self.losses.accepted, self.node_founding.clone());
         accepting.acceptance_end = self.losses.acceptance_end;

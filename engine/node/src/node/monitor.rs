@@ -123,8 +123,8 @@ impl Monitor {
         }
     }
 
-    /// Returns the requests that the cores [keep](Reloader::keep_slow_requests), each with its core, and
-    /// the slowest first.
+    /// Returns the slow requests that the cores [keep](Reloader::keep_slow_requests), slowest first. Each comes with
+    /// its core's number.
     #[must_use]
     pub fn slow_requests(&self) -> Vec<(u16, slow::SlowRequest)> {
         let cores = self
@@ -186,8 +186,8 @@ impl Monitor {
         self.0.opened.get()?.network.region()?.bank()
     }
 
-    /// Lets `describe` fill in the node's site and health in the report that other regions get. It is
-    /// not called if the node is in no region.
+    /// Lets `describe` fill in the node's site and health in the report that other regions get. `describe` is not
+    /// called if the node is in no region.
     pub fn describe(&self, mut describe: impl FnMut(&mut NodeReport)) {
         if let Some(region) = self
             .0
@@ -250,7 +250,7 @@ impl Reloader {
         *changed = (changed.0 + 1, retention(options));
     }
 
-    /// Lets each core keep this many of its slowest recent writes, and as many reads, from its next
+    /// Makes each core keep its `most` slowest recent writes and its `most` slowest recent reads, from its next
     /// heartbeat on. With 0, which is the default, the cores record nothing.
     pub fn keep_slow_requests(&self, most: usize) {
         self.0.slow_requests_max.store(most, Ordering::Relaxed);

@@ -46,9 +46,8 @@ impl Plan {
     ) -> Result<Self, EngineError> {
         let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
         let addresses = addresses.or(Addresses::read(dir)?);
-        // The other nodes' numbers of cores are unknown here. So their ports are checked for this
-        // node's number of cores or for the number with which the cluster was formatted, whichever is
-        // smaller.
+        // The other nodes' numbers of cores are unknown here. Their ports are checked for the smaller of two numbers:
+        // this node's cores, and the cores with which the cluster was formatted.
         let (cores, mut layout) = (layout.cores, layout.clone());
         layout.cores = cores.min(founding_cores);
         let mut layout = addresses.apply(&layout)?;
@@ -71,7 +70,7 @@ impl Plan {
 }
 
 impl NodeBuilder {
-    /// Gives the folder the wanted number of cores, unless a start with that number would be refused.
+    /// Changes the folder to the requested number of cores, unless a start with that number would be refused.
     pub(crate) fn with_changed_cores(self) -> Result<Self, EngineError> {
         let open = || Folder::open(&self.dir, self.options.cluster);
         let present = open()?.without_abandoned_cores()?.layout().cores;
@@ -212,8 +211,8 @@ impl<'a> Ports<'a> {
     }
 }
 
-/// Checks whether the node of the folder `dir` could listen on an address. A port that is in use
-/// passes while that node runs, because the port is probably its own.
+/// Checks whether the node of the folder `dir` could listen on an address. While that node runs, a port that is in use
+/// passes the check, because the node itself probably uses it.
 ///
 /// # Errors
 /// Returns the error that binding the address gives.

@@ -1,4 +1,5 @@
-//! Remembers the settings that have protected a node, so that a start that forgets one is refused.
+//! Remembers a node's *protections*, which are the security settings that it has run with, so that a start that omits
+//! one is refused.
 //!
 //! Each protection has a marker file in the data folder. TLS and the disk's keys are remembered by
 //! [`Security`] and by the keyring.
@@ -13,9 +14,10 @@ use crate::config::files::sync_dir;
 use crate::node::security::Security;
 use crate::storage::{founding, known_store};
 
-/// The action of the [`EngineError::File`] with which a start that lacks a protection is refused.
+/// The value of `action` in the [`EngineError::File`] that refuses a start for a missing protection.
 pub const START: &str = "start the node of";
-/// The file in the data folder that has the last map of regions which has passed the checks. It is empty until there is one.
+/// The file in the data folder that holds the last valid map of regions. The file is empty until a map has passed the
+/// checks.
 pub const MAP_FILE: &str = "map-used";
 const COLD_MARKER: &str = "cold-used";
 
@@ -34,7 +36,7 @@ pub struct Protection {
     pub is_needed: bool,
 }
 
-/// The error for a start that lacks a protection which the node has had.
+/// The error for a start that lacks a protection which the node had before.
 #[derive(Debug, thiserror::Error)]
 #[error("this node has run with {flag} before, and would now {consequence}")]
 #[non_exhaustive]
@@ -117,8 +119,8 @@ pub fn remember(dir: &Path, protections: &[Protection]) -> Result<(), EngineErro
     given.try_for_each(|one| mark(dir, one.marker))
 }
 
-/// Records `--cold` for a folder of 0.1.3 that has had an object store. It does so only once, so that the operator can
-/// delete the marker.
+/// Records the protection `--cold` for a folder that had an object store under version 0.1.3. This happens only once,
+/// so that the operator can delete the marker.
 pub(super) fn inherit(dir: &Path) -> Result<(), EngineError> {
     const DONE: &str = "cold-inherited";
     let has = |name| dir.join(name).exists();
@@ -138,7 +140,7 @@ fn mark(dir: &Path, name: &str) -> Result<(), EngineError> {
     sync_dir(dir)
 }
 
-/// Acts as [`check`], with an error that also tells a program's user how to give the protection up.
+/// Acts as [`check`], but the error also tells the user how to give the protection up.
 pub(super) fn require(dir: &Path, protections: &[Protection]) -> Result<(), EngineError> {
     check(dir, protections).map_err(|forgotten| {
         let marker = forgotten.marker.display();

@@ -53,8 +53,8 @@ pub struct Security {
     keys: Option<FolderKeys>,
     pub(super) stores_clear: bool,
     pub(super) gateway_users: Option<LocalUsers>,
-    /// True if the gateway exists only for this process, so that its list of users is not a setting of
-    /// the operator, and is not remembered.
+    /// True if only this process uses the gateway. The gateway's list of users is then not an operator's setting, so
+    /// the node does not remember it as a protection.
     pub(super) is_gateway_private: bool,
     revocations: Revocations,
 }
@@ -79,16 +79,16 @@ impl Security {
         self
     }
 
-    /// States that everybody who can reach the node is trusted. It may then accept connections without
-    /// TLS beyond the loopback, and from all local users unless some are listed.
+    /// States that everybody who can reach the node is trusted. The node may then accept connections without TLS beyond
+    /// the loopback. It also accepts them from all local users, unless some users are listed.
     #[must_use]
     pub fn trusting_network(mut self, trusts_network: bool) -> Self {
         self.trusts_network = trusts_network;
         self
     }
 
-    /// The ports on the loopback accept a connection without credentials from processes of these users,
-    /// and not only from those of root and of this process's user. This overrides [`GatewayOptions::anywhere`].
+    /// Lets processes of these users connect to the loopback ports without credentials, in addition to root and this
+    /// process's user. This overrides [`GatewayOptions::anywhere`].
     #[must_use]
     pub fn with_gateway_users(mut self, users: LocalUsers) -> Self {
         self.gateway_users = Some(users);

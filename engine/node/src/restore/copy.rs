@@ -1,5 +1,5 @@
-//! Rebuilds one group from the backup in a folder that is thrown away, to read its state or to
-//! prove that it can be restored.
+//! Rebuilds one group from the backup in a temporary folder, to read the group's state or to prove that the group can
+//! be restored.
 
 use std::collections::BTreeSet;
 use std::fmt;

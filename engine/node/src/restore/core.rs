@@ -26,7 +26,7 @@ use crate::storage::log;
 /// memory.
 #[derive(Clone, Copy)]
 pub(super) struct OldHistory {
-    /// True if it is copied to the disk, instead of being left in the store.
+    /// True if the old history is copied to the disk, instead of being left in the store.
     pub(super) is_copied: bool,
     /// True if the restore may go on although the store lacks chapters.
     pub(super) accepts_loss: bool,
@@ -92,7 +92,8 @@ impl Core {
         })
     }
 
-    /// Gives the core a replay for exactly those of its groups that existed at the time of `route`.
+    /// Keeps one replay for each of the core's groups that existed at the time of `route`, and none for other groups. A
+    /// route lists the backup's objects that lead to one time.
     pub(super) fn follow_splits(&mut self, route: &Route, cores: u16) {
         let groups = route.groups.len() as u64;
         self.replays.retain(|replay| replay.group() < groups);
@@ -109,7 +110,7 @@ impl Core {
         Ok(())
     }
 
-    /// Returns the bytes that [`Self::advance`] will report at most.
+    /// Returns an upper bound on the bytes of progress that [`Self::advance`] will report.
     pub(super) fn bytes_ahead(&mut self, route: &Route) -> Result<u64, ObjectError> {
         let source = self.source.as_mut().expect("the core was given a source");
         source.run(async |store| {
@@ -216,7 +217,7 @@ impl Core {
         Ok(backup::replay::remove_all_but(&mut self.archive, states)?)
     }
 
-    /// Deletes the files that the snapshots which were written last do not need.
+    /// Deletes the files that the most recently written snapshots do not need.
     pub(super) fn tidy(&mut self) -> Result<(), ReplayError> {
         self.keep_only(&self.written.clone())
     }

@@ -48,8 +48,10 @@ impl Cores {
         failure.recv().map_or(Ok(()), Err)
     }
 
-    /// Lets all cores do some work at once, and returns their results in the order of the cores. The work
-    /// reports bytes to its second argument, and `progress` gets them on the calling thread.
+    /// Runs `work` on all cores in parallel, and returns the results in the order of the cores.
+    ///
+    /// The work reports processed bytes through its second argument. `progress` receives those reports on the calling
+    /// thread.
     pub(super) fn each_reporting<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Core, &dyn Fn(u64)) -> T + Clone + Send + 'static,
@@ -104,7 +106,7 @@ impl Cores {
 
 impl Drop for Cores {
     fn drop(&mut self) {
-        // A panic of a thread has been passed on already.
+        // If a thread has panicked, the panic has been propagated already.
         let _ = self.join();
     }
 }

@@ -30,7 +30,7 @@ pub enum RestoreFailure {
     /// The local disk failed, or the replay does not match the backup.
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    /// The new cluster would have the number of the one that made the backup.
+    /// The new cluster would have the same cluster number as the cluster that made the backup.
     #[error("the backup was made by cluster {0}, so the new cluster needs another number")]
     SameCluster(u64),
     /// The backup is not that of the expected cluster.
@@ -66,7 +66,7 @@ pub enum RestoreFailure {
     /// A verification has found these objects missing or damaged.
     #[error("{}; bring the objects back from another copy of the store", list(.0))]
     Damaged(Vec<ObjectError>),
-    /// The folder holds an unfinished restore that does not fit this one. The text says why.
+    /// The folder holds an unfinished restore that is incompatible with the requested restore. The text says why.
     #[error("the folder holds an unfinished restore {0}")]
     OtherRestore(String),
     /// The folder is complete already.
@@ -91,7 +91,7 @@ pub enum RestoreFailure {
         "the store has the backup of another cluster with the number {cluster}, or of a copy of it that went another way"
     )]
     OtherHistory {
-        /// The number of both clusters.
+        /// The cluster number that both timelines share.
         cluster: u64,
         /// The time of the folder's state, if it has saved one.
         saved_at: Option<u64>,
@@ -184,8 +184,8 @@ impl RestoreFailure {
         }
     }
 
-    /// Extends a store's error with the time of the standby's checkpoint, which can still be restored.
-    /// An error that already suggests a later time is left unchanged.
+    /// Adds the time of the standby's checkpoint to a store error, because that time can still be restored. An error
+    /// that already suggests a later time is left unchanged.
     pub(super) fn offering(self, saved_at: Option<u64>) -> Self {
         let is_offered = |saved_at: &u64| match &self {
             Self::Route(RouteError::TooEarly { .. } | RouteError::Gap { .. }) => false,

@@ -39,7 +39,8 @@ pub struct RestoreOptions {
     pub keys: Option<Provider>,
     /// The key file that decrypts the backup.
     pub cold_keys: Option<PathBuf>,
-    /// True if the new folder is unencrypted on purpose. Otherwise `cold_keys` needs `keys` too.
+    /// True if the new folder is unencrypted on purpose. If this is false and `cold_keys` is set, `keys` must be set
+    /// too.
     pub stores_clear: bool,
     /// The folder for the built-in ledger's accounts that do not fit into memory.
     pub accounts_dir: Option<PathBuf>,
@@ -49,7 +50,7 @@ pub struct RestoreOptions {
     /// True if a restore with `is_in_place` continues although chapters (files of old rows) are
     /// permanently lost. It reports them as [`super::Progress::Lost`].
     pub accepts_loss: bool,
-    /// The site of a standby. If the data residency rules list sites, they must permit this one.
+    /// The site of a standby. If the data residency rules list sites, they must permit this site.
     pub location: String,
 }
 

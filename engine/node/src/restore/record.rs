@@ -97,7 +97,7 @@ pub(super) struct Record {
     /// The restore point of the saved state. The record of an earlier release has none.
     #[serde(default)]
     pub(super) reached: Option<Reached>,
-    /// The origin of the timeline that the store's `identity` object names, once one has been read.
+    /// The origin of the timeline that the store's `identity` object names, or `None` until that object has been read.
     #[serde(default)]
     pub(super) history: Option<u64>,
     /// The name and the version of the application that has written the folder, unless it is the built-in ledger.
@@ -227,7 +227,7 @@ pub(super) fn is_taken_over(dir: &Path) -> bool {
     dir.join(TAKE_OVER).exists()
 }
 
-/// Creates and locks the folder. With `takes_over`, it first makes a standby there stop.
+/// Creates and locks the folder. With `takes_over`, it first stops a standby that runs in the folder.
 pub(super) fn lock(dir: &Path, takes_over: bool) -> Result<Lock, RestoreFailure> {
     wal::private::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
     let request = dir.join(TAKE_OVER);

@@ -1,4 +1,4 @@
-//! The state machine with which a backup is restored, and the check that the backup is its own.
+//! The state machine with which a backup is restored, and the check that the same application made the backup.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub struct Restorer(Arc<MakeMachines>);
 type MakeMachines = dyn Fn(Limits) -> Arc<dyn Restorable> + Send + Sync;
 
 impl Restorer {
-    /// Returns the restorer for nodes that were given this function at their [start](crate::NodeBuilder::start).
+    /// Returns the restorer for nodes that were [started](crate::NodeBuilder::start) with the same function for
+    /// creating state machines.
     #[must_use]
     pub fn new<M: StateMachine>(
         machine: impl Fn(GroupId, Limits) -> M + Send + Sync + 'static,
@@ -57,7 +58,8 @@ impl Restorer {
         (self.0)(backup.limits())
     }
 
-    /// Returns the state machines that replay a route, unless another application has made it.
+    /// Returns the state machines that replay a route (the backup's objects that lead to one time). Fails if another
+    /// application has made the backup.
     pub(super) fn machines_of(&self, route: &Route) -> Result<Arc<dyn Restorable>, RestoreFailure> {
         let machines = self.machines(Backup::of(route));
         check_label(route.moment.label(), machines.label()).map(|()| machines)

@@ -28,7 +28,7 @@ use crate::storage::folder::{self, FormatOptions, Lock};
 use crate::storage::keys::{self, FolderKeys, KeysError};
 use crate::storage::{founding, log};
 
-/// The number of times that a run starts over after it has deleted a damaged local file.
+/// The maximum number of times that a run starts over after it has deleted a damaged local file.
 const DAMAGED_FILES_MAX: usize = 64;
 
 /// A restore in progress.
@@ -128,14 +128,14 @@ impl<'a> RestoreRun<'a> {
         check_timeline(&self.record, self.reached.as_ref(), source, route)
     }
 
-    /// Fails if the folder's state is later than the newest restore point, to which `route` leads.
+    /// Fails if the folder's state is later than the newest restore point. `route` must lead to that restore point.
     pub(super) fn check_not_behind(&self, route: &Route) -> Result<(), RestoreFailure> {
         let reached = self.reached.as_ref().map(|reached| reached.time);
         check_not_behind(self.time.or(reached).or(self.saved_at()), route)
     }
 
-    /// Restores all groups to the time of `route`. If an object is lost, it looks for other objects
-    /// that lead to the same time.
+    /// Restores all groups to the time of `route`, which lists the backup's objects that lead there. If an object is
+    /// lost, this looks for other objects that lead to the same time.
     pub(super) fn advance(
         &mut self,
         source: &mut Source,
@@ -187,9 +187,8 @@ impl<'a> RestoreRun<'a> {
         Ok(())
     }
 
-    /// Fails if the groups' data residency rules forbid this copy. The rules are known only after
-    /// the data has been fetched, so a forbidden copy is removed again, except for an earlier
-    /// checkpoint.
+    /// Fails if the groups' data residency rules forbid this copy. The rules are known only after the data has been
+    /// fetched, so forbidden data is then deleted. An earlier checkpoint is kept.
     fn check_residency(&mut self) -> Result<(), RestoreFailure> {
         let (options, has_keys) = (self.options, self.keys.is_some());
         let address = self
@@ -312,7 +311,8 @@ impl<'a> RestoreRun<'a> {
         Ok(())
     }
 
-    /// Turns the folder into that of a node which can be started. `erasures` are those after the restored time.
+    /// Completes the folder, so that a node can be started in it. `erasures` are the erasures that came after the
+    /// restored time.
     pub(super) fn finish(mut self, erasures: Vec<Erasure>) -> Result<Origin, RestoreFailure> {
         let (dir, time) = (
             &*self.options.dir,
@@ -345,7 +345,7 @@ impl<'a> RestoreRun<'a> {
     }
 }
 
-/// Returns the folder's earlier record, unless the new one contradicts it.
+/// Returns the folder's earlier record. Fails if the new record contradicts it.
 fn continued(options: &RestoreOptions, new: &Record) -> Result<Option<Record>, RestoreFailure> {
     let Some(earlier) = Record::read(&options.dir)? else {
         return Ok(None);
@@ -388,7 +388,7 @@ pub(super) fn check_timeline(
     }
 }
 
-/// Fails if a standby's `time` is later than the newest restore point, to which `route` leads.
+/// Fails if a standby's `time` is later than the newest restore point. `route` must lead to that restore point.
 pub(super) fn check_not_behind(time: Option<u64>, route: &Route) -> Result<(), RestoreFailure> {
     let later = time.filter(|time| *time > route.time);
     later.map_or(Ok(()), |standby_at| {

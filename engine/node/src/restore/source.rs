@@ -22,8 +22,8 @@ use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::storage::keys::{Provider, read_cold_keys};
 
-/// The number of attempts of each request while a restore looks for the objects that it needs. They
-/// take about two seconds if the store refuses connections. Downloads retry as usual.
+/// The number of attempts for each request while a restore looks for the objects that it needs. The attempts take about
+/// two seconds if the store refuses connections. Downloads retry as usual.
 const ROUTE_ATTEMPTS: u32 = 5;
 
 /// The longest time between two polls of a procedure (an `async` function that uses the store), in
@@ -183,7 +183,7 @@ impl Source {
         drive(runner, procedure, wait)
     }
 
-    /// Returns the objects from which a time can be restored without those in `lost`.
+    /// Returns the objects from which a time can be restored, avoiding the objects in `lost`.
     pub(super) fn route(
         &mut self,
         at: Option<u64>,
@@ -221,7 +221,7 @@ impl Source {
         Ok(route)
     }
 
-    /// Fails if the backup once had a later restore point than the one to which `route` leads.
+    /// Fails if `route` leads to an earlier restore point than the newest that the backup ever had.
     pub(super) fn check_newest(&mut self, route: &Route) -> Result<(), RouteError> {
         self.run(async |store| {
             route

@@ -11,8 +11,8 @@ use super::{Origin, Progress, RestoreFailure, RestoreOptions, Restorer};
 use crate::config::error::EngineError;
 use crate::telemetry::notices::TARGET;
 
-/// A folder that follows a backup, and can become a node of a new cluster within moments. Dropping this value
-/// stops it. The folder keeps its state, and a later standby continues from there.
+/// A folder that follows a backup, and can become a node of a new cluster within moments. Dropping this value stops the
+/// standby. The folder keeps its state, and a later standby continues from there.
 #[derive(Debug)]
 pub struct Standby {
     restorer: Restorer,
@@ -85,12 +85,13 @@ impl Shared {
 }
 
 impl Restorer {
-    /// Starts a thread that [follows](Self::follow) the backup, and returns when that has begun to fetch it. The
-    /// backup must have a restore point, unless the folder is a standby already.
+    /// Starts a thread that [follows](Self::follow) the backup, and returns when the thread has begun to fetch the
+    /// backup. The backup must have a restore point, unless the folder is a standby already.
     ///
     /// # Errors
-    /// Fails if the options, the folder, the keys or the backup cannot be used. A folder that is a standby already
-    /// waits for a store that is away. Later errors are logged, and shown by [`Standby::status`].
+    /// Fails if the options, the folder, the keys or the backup cannot be used. If the folder is a standby already, an
+    /// unreachable store is no error, and the thread waits for it. Later errors are logged, and shown by
+    /// [`Standby::status`].
     pub fn standby(&self, options: RestoreOptions) -> Result<Standby, RestoreFailure> {
         let shared = Arc::<Shared>::default();
         let (own, restorer, followed) = (Arc::clone(&shared), self.clone(), options.clone());
@@ -126,8 +127,8 @@ impl Standby {
         waited.unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
-    /// Stops the standby, and [restores](Restorer::restore) the time `at` or else the newest restore point from
-    /// where it was. The folder can then be started.
+    /// Stops the standby, and [restores](Restorer::restore) the time `at`, or else the newest restore point. The
+    /// restore continues from the standby's state. A node can then be started in the folder.
     ///
     /// # Errors
     /// Returns the errors of that restore. If the store is gone, the error names the time that can be restored

@@ -19,9 +19,9 @@ use crate::storage::keys::Provider;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Verified {
-    /// The number of the cluster that has made it.
+    /// The number of the cluster that made the backup.
     pub cluster: u64,
-    /// The time of the newest restore point, whose replay has given the state that the cluster had.
+    /// The time of the newest restore point. Replaying it has reproduced the state that the cluster had.
     pub newest: u64,
     /// The periods that can be restored, oldest first.
     pub periods: Vec<Period>,
@@ -88,7 +88,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // The system clears its temporary folder in the end.
+        // Ignore errors, because the system eventually clears its temporary folder.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -14,7 +14,7 @@ use super::{RestorePoints, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 
-/// The nanoseconds between two checks, and between those after a restore point was missed.
+/// The nanoseconds between two checks: normally, and after a check has not found the expected restore point.
 const USUAL_NS: u64 = 60_000_000_000;
 const SOON_NS: u64 = 3_000_000_000;
 
@@ -22,13 +22,13 @@ const SOON_NS: u64 = 3_000_000_000;
 /// points if it becomes the leader.
 const TIMEOUT_NS: u64 = 1_000_000_000;
 
-/// A restore point counts as missing after this many checks in a row. A network file system may
-/// show a new file only after some seconds.
+/// A restore point counts as missing when this many checks in a row have not found it. A network file system may show a
+/// new file only after some seconds.
 const MISSES_MIN: u32 = 3;
 
 pub(super) struct Comparison {
     due: Time,
-    /// The restore point that was missed, and how often.
+    /// The time of the restore point that was not found, and the number of checks that have not found it.
     missed: Option<(u64, u32)>,
 }
 
@@ -40,7 +40,7 @@ impl Comparison {
         }
     }
 
-    /// Looks for the leader's newest restore point in the node's own store, if that is due.
+    /// If a check is due, looks for the leader's newest restore point in the node's own store.
     pub(super) fn advance(&mut self, node: &RestorePoints, client: &mut Client, stop: &AtomicBool) {
         let now = SystemClock.now();
         let Some(newest) = node.age.current(now).filter(|_| now >= self.due) else {
@@ -63,7 +63,7 @@ impl Comparison {
     }
 }
 
-/// Returns whether the node's store lacks a restore point, or `None` if it does not answer in time.
+/// Returns whether the node's store lacks a restore point, or `None` if the store does not answer in time.
 fn lacks(node: &RestorePoints, time: u64, stop: &AtomicBool) -> Option<bool> {
     let (mut runner, name) = (node.open_store().ok()?, name::moment(time));
     let (store, end) = (runner.store(), SystemClock.now().plus(TIMEOUT_NS));

@@ -1,13 +1,14 @@
-//! The threads that encrypt the objects which a node's stores have from before the cluster had keys.
+//! The threads that encrypt the objects that were uploaded to a node's stores before the cluster had keys.
 //!
 //! - Every node with keys checks its store once, and records the result in its folder. It checks the store in
-//!   `--cold-previous` at every start, because a missing share looks empty there.
+//!   `--cold-previous` at every start, because an unmounted network share at that address would look like an empty
+//!   store.
 //! - The previous store is changed only if this very cluster has written it. After a restore it belongs to another
 //!   cluster, which may still run and would lose its backup.
 //! - Objects are replaced only while all members have the same keys, because the store may have the only
 //!   copy of old transfers that a member reads.
-//! - The node reports a failure until it has finished. A lock is only a warning, because nothing can be
-//!   done about it.
+//! - The node reports a failure until it has finished. An object that is locked against changes causes only a warning,
+//!   because nothing can be done about the lock.
 
 use std::io;
 use std::path::Path;
@@ -34,11 +35,12 @@ use crate::telemetry::notices::TARGET;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The number of checks in a row at which the members must agree. Nodes compare their keys once a
-/// second, so they notice a difference only some seconds after a start.
+/// The number of checks in a row at which the members must have the same keys. Nodes compare their keys once a second,
+/// so they notice a difference only some seconds after a start.
 const AGREEMENTS_MIN: u32 = 8;
 
-/// The pause while only locks remain. Each attempt takes a request for every object.
+/// The pause between attempts while only locked objects remain unencrypted. Each attempt costs one request for every
+/// object.
 const PAUSE_LOCKED: Duration = Duration::from_secs(6 * 3_600);
 
 const CHECK_STORE: &str = "check the store and the node's rights there; the node tries again by itself, and at once after a restart";
@@ -56,7 +58,7 @@ pub(super) fn start(
         return Ok(Vec::new());
     } else if let Some(address) = previous {
         let record = StoreRecord::of_previous(dir);
-        // A node that has stored objects in clear must not seem healthy until both stores have answered.
+        // A node that has stored unencrypted objects must not seem healthy until both stores have answered.
         if own.is_clear() {
             record.set_clear();
         }
@@ -93,7 +95,7 @@ fn about_previous(trouble: Trouble) -> Trouble {
 /// The outcome of one attempt to encrypt a store.
 enum Attempt {
     NothingInClear,
-    /// The store may belong to another cluster, and has the object with this name in clear.
+    /// The store may belong to another cluster, and the object with this name is unencrypted.
     Foreign(String),
     Encrypted(LeftInClear),
 }
@@ -155,7 +157,7 @@ impl Encrypter<'_> {
 
     fn open_store(&self) -> io::Result<Runner<NodeStore>> {
         match &self.previous {
-            // The default expectation turns off the check of the store's identity.
+            // `Expectation::default()` turns off the check of the store's identity.
             Some(address) => self.node.open_store_at(address, Expectation::default()),
             None => self.node.open_store(),
         }

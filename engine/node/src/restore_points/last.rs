@@ -1,4 +1,4 @@
-//! The final restore point of a node that stops, which brings every acknowledged change into the backup.
+//! The final restore point of a stopping node. That restore point brings every acknowledged change into the backup.
 //!
 //! The node's cores hand over their leaderships as usual. They refuse changes in the groups that
 //! they still lead, and keep running until the store has a restore point after all earlier changes,
@@ -28,8 +28,8 @@ use crate::telemetry::notices::TARGET;
 
 /// The time for which a stopping node waits for the backup.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time after which a request to a group is not repeated, so that a node without a quorum soon
-/// falls back to its own replicas.
+/// After this time, a request to a group is no longer repeated, so that a node without a quorum soon falls back to its
+/// own replicas.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first pause between two checks of the store. Each further pause grows by this amount.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -60,7 +60,7 @@ impl AwaitedAtStop for FinalRestorePoint {
         let until = SystemClock.now().plus(STOP_TIMEOUT.as_nanos() as u64);
         self.age.begin_stop(until);
         stop_cores();
-        // The send fails if an earlier call has led to the thread's end.
+        // The send fails if the thread has already ended after an earlier call.
         let _ = self.begin.send(());
     }
 }
@@ -94,8 +94,8 @@ struct Need {
 }
 
 impl Need {
-    /// Returns how far the backup must cover a group. `closed` is the timestamp that the group has just
-    /// closed, if any, by promising to assign only later ones.
+    /// Returns how far the backup must cover a group. `closed` is the timestamp that the group has just closed, if any.
+    /// Closing a timestamp is a promise to assign only later timestamps.
     fn of(barriers: Marks, closed: Option<u64>) -> Option<Self> {
         let (changed_at, marked_at) = (barriers.changed_at.get(), barriers.marked_at.get());
         let time = match closed {
@@ -144,8 +144,8 @@ impl RestorePoints {
             if self.is_met(&needs, restore_point.as_ref()) {
                 return self.age.end_stop();
             }
-            // Request another restore point once the previously requested one exists. That one may have
-            // been too early for a group whose timestamps are ahead.
+            // Request another restore point once the previously requested one exists. The previous one may have been
+            // too early for a group whose timestamps are ahead.
             if queried_at <= self.age.newest().unwrap_or(0)
                 && let [Some(reply)] = &client.request_all(&[self.request(0, MARK_MOMENT)])[..]
                 && let Ok(marked) = Marked::read_from_bytes(reply)
@@ -199,7 +199,7 @@ impl RestorePoints {
         }
     }
 
-    /// Returns the store's newest restore point, if that is this cluster's and is after `known`. It
+    /// Returns the store's newest restore point, if it belongs to this cluster and is later than `known`. The search
     /// gives up at the monotonic time `until`.
     fn later_restore_point(
         &self,

@@ -1,10 +1,9 @@
 //! The thread that rebuilds a lost chapter (a file of past rows) from the log in the object
 //! store.
 //!
-//! A chapter is lost if no node and no store has it. The thread works for the groups that its node
-//! leads, on one at a time and at the lowest priority. It only uploads the rebuilt chapter. The
-//! maintenance of the group's index volumes (the indexes over its chapters) then finds the chapter in
-//! the store, and verifies it like any other.
+//! A chapter is lost if no node and no store has it. The thread runs at the lowest priority, and handles the groups
+//! that its node leads, one group at a time. It only uploads the rebuilt chapter. The maintenance of the group's index
+//! volumes (the indexes over its chapters) then finds the chapter in the store, and verifies it like any other.
 //!
 //! - The thread replays the log into a separate folder. If the node has keys, these files are encrypted
 //!   with a key that is never stored. A replay is abandoned before it fills the disk.
@@ -45,12 +44,12 @@ const NICENESS: i32 = 19;
 /// The time between two checks of the node's troubles, and of the disk during a replay.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// The first and the longest pause before the same chapter is tried again. The first is longer than
-/// the maintenance of index volumes needs to find a rebuilt chapter.
+/// The first and the longest pause before the same chapter is tried again. The first pause is long enough for the
+/// maintenance of index volumes to find a rebuilt chapter.
 const PAUSE_NS_MIN: u64 = 60 * SECOND;
 const PAUSE_NS_MAX: u64 = 3_600 * SECOND;
 
-/// The pause between attempts while an entry is yet to be uploaded, and the longest wait for one entry.
+/// The pause between attempts while a needed log entry has not been uploaded yet, and the longest wait for one entry.
 const UPLOAD_PAUSE_NS: u64 = 5 * SECOND;
 const UPLOAD_NS_MAX: u64 = 15 * SECOND;
 
@@ -60,8 +59,8 @@ const LOOKS_UNWANTED: u32 = 30;
 /// The free bytes on the disk that a replay leaves to the node.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// The time for which a node that stops lets the thread remove its files. One step of a replay can take
-/// longer, and the next start then removes them.
+/// How long a stopping node waits for the thread to remove its files. If a step of the replay takes longer, the next
+/// start removes the files.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct Rebuilding {
@@ -78,7 +77,7 @@ pub(crate) fn tidy(dir: &Path) {
     let _ = fs::remove_dir_all(dir.join(FOLDER));
 }
 
-/// The reason why an attempt has ended without its chapters, as it is logged.
+/// The reason why an attempt has not rebuilt its chapters, in the form in which it is logged.
 type Failure = Box<dyn std::error::Error>;
 
 /// The error of an attempt that has not examined all of the stored log, and so proves no loss.
@@ -105,14 +104,15 @@ struct Tried {
     next_at: u64,
     /// The pause after the attempt, or 0 while an upload is awaited.
     pause: u64,
-    /// The entry that the store lacked, and the time since which it is awaited.
+    /// The entry that the store lacked, and the time at which the wait for that entry began.
     awaited: Option<(u64, u64)>,
 }
 
 impl Tried {
-    /// Schedules the next attempt after a failure. The entry that the attempt lacked may still be on its way
-    /// to the store, for example to a new one. The attempt is then repeated soon, and its failure is reported
-    /// only when the stored log has stopped growing.
+    /// Schedules the next attempt after a failure.
+    ///
+    /// The log entry that the attempt lacked may still be uploaded, for example after a move to a new store. The
+    /// attempt is then repeated soon, and its failure is reported only when the stored log has stopped growing.
     fn after(last: Option<&Self>, chapter: u64, awaited: Option<u64>, now: u64) -> Self {
         let earlier = last.and_then(|last| last.awaited);
         let awaited =
@@ -191,7 +191,7 @@ impl Rebuilding {
         lost
     }
 
-    /// Rebuilds a chapter, and on the way all others of its group that the store lacks.
+    /// Rebuilds a chapter. The same replay also rebuilds all other chapters of that group that the store lacks.
     fn attempt(
         &self,
         client: &mut Client,
@@ -202,7 +202,7 @@ impl Rebuilding {
         log::info!(target: TARGET,
             "no node and no store has chapter {chapter} of group {group}, so this node replays the stored log to rebuild it"
         );
-        // Use a new folder, because the thread of an earlier start may still be using its own.
+        // Use a new folder, because the thread of an earlier start may still be using the old folder.
         let scratch = (self.dir.join(FOLDER)).join(SystemClock.wall().to_string());
         let watch = Watch {
             rebuilding: self,
@@ -286,7 +286,8 @@ impl Attempt<'_> {
         .into())
     }
 
-    /// Acts as [`Self::replay`] with the previous store, if there is one. Returns why `chapter` has failed there.
+    /// Acts as [`Self::replay`] with the previous store, if there is one. Returns why `chapter` could not be rebuilt
+    /// from that store.
     fn replay_previous(
         &mut self,
         chapter: u64,

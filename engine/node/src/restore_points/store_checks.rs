@@ -1,7 +1,8 @@
-//! The thread that checks whether a node's bucket has the object lock that its retention asks for.
+//! The thread that checks whether a node's bucket has object lock enabled, as the node's retention setting demands.
 //!
-//! Only a store's answer shows that, and a node must start while its stores are away. So a missing
-//! protection is a failure in the node's status, and the backup goes on meanwhile.
+//! The check needs an answer from the store, but a node must be able to start while its stores are unreachable. So a
+//! missing object lock does not prevent a start. It is reported as a failure in the node's status, and the backup goes
+//! on meanwhile.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +37,7 @@ pub(super) fn start(node: &RestorePoints) -> io::Result<Option<ServiceThread>> {
     ServiceThread::start("object-lock", LOOK_EVERY, body).map(Some)
 }
 
-/// Reports a bucket without object lock. Returns true once the bucket has it, which cannot be undone.
+/// Reports a bucket without object lock. Returns true once the bucket has object lock, which cannot be disabled again.
 fn check_locks(node: &RestorePoints, stop: &AtomicBool) -> bool {
     let ask = async |store: &Store| {
         let name = IDENTITY.to_owned();

@@ -101,7 +101,7 @@ pub fn patiently<T, E>(
     attempt()
 }
 
-/// A number of descriptors that every core with glommio needs at least.
+/// A lower bound on the number of descriptors that a core with glommio needs.
 const DESCRIPTORS_MIN: usize = 8;
 
 fn is_in_use(error: &io::Error) -> bool {
@@ -250,8 +250,8 @@ impl Cores {
         self.stopper.stop();
         while self.running > 0 {
             match self.news.recv() {
-                // Wake this core, because `stop` did not, and the core may have checked the stop flag
-                // before it was set.
+                // Wake this core, because `stop` did not wake it, and it may have checked the stop flag before the flag
+                // was set.
                 Ok((_, News::Started(wake))) => wake.wake(),
                 Ok((_, News::Ended(_))) => self.running -= 1,
                 Err(_) => break,

@@ -35,7 +35,7 @@ pub(crate) fn choose(
     let near = || interrupts::processor_of(folder);
     let mut reserved = CpuReservations::default();
     if let Some(named) = listed(layout, options)? {
-        // Reserve each listed CPU so that other nodes avoid it. The CPU is used even if that fails.
+        // Reserve each listed CPU so that other nodes avoid it. The CPU is used even if the reservation fails.
         for &cpu in named.iter().flatten() {
             let _ = reserved.take(cpu);
         }
@@ -65,8 +65,8 @@ pub(crate) fn listed(
         .map_err(|(core, cpu)| EngineError::Pin { core, cpu })
 }
 
-/// Returns the whole CPUs that the process's control group allows, and at least one. Returns `None` if
-/// it may use all CPUs of its affinity mask.
+/// Returns the CPU quota of the process's control group, in whole CPUs and at least 1. Returns `None` if the process
+/// may use all CPUs of its affinity mask.
 pub(crate) fn quota() -> Option<usize> {
     // The standard library takes the lower of the mask and the quota, in both versions of cgroups.
     let allowed = thread::available_parallelism().ok()?.get();

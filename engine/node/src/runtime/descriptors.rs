@@ -20,7 +20,7 @@ pub(crate) fn raise_limit() {
     }
 }
 
-/// Fails unless the process can open `count` more descriptors. `open` is any that it has.
+/// Fails unless the process can open `count` more descriptors. `open` is any descriptor that is already open.
 pub(super) fn check_spare(open: BorrowedFd<'_>, count: usize) -> io::Result<()> {
     let copies = (0..count).map(|_| open.try_clone_to_owned());
     copies.collect::<io::Result<Vec<_>>>().map(drop)

@@ -60,7 +60,7 @@ pub trait Turn {
         false
     }
 
-    /// Returns the part of the state whose loss has stopped the shard. A restart can repair that.
+    /// If the shard has stopped because a part of its state was lost, returns that part. A restart can repair the loss.
     fn lost_state(&mut self) -> Option<LostState> {
         None
     }
@@ -71,7 +71,7 @@ pub trait Turn {
         None
     }
 
-    /// Returns the error of the state machine that has stopped the shard for good, if one has.
+    /// Returns the state machine's error, if such an error has stopped the shard permanently.
     fn failure(&self) -> Option<EngineError> {
         None
     }
@@ -164,8 +164,8 @@ pub trait Build: Send + 'static {
         false
     }
 
-    /// Returns the TLS configuration for the core's connections with the rights of their certificates,
-    /// or `None` for plain TCP.
+    /// Returns the TLS configuration for the core's connections, and the function that says which operations a
+    /// certificate may send. Returns `None` for plain TCP.
     fn reception(&self) -> Option<(Reception, Allows)> {
         None
     }

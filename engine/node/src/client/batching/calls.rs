@@ -13,11 +13,11 @@ use crate::client::batching::CallError;
 use crate::client::queue::{Charge, Handle};
 use crate::client::slot::Slot;
 
-/// A run takes no further command once it has this many bytes or commands, so that a long queue is spread over
-/// the group's sessions.
+/// A run (a list of commands that are executed in order) takes no further command once it has this many bytes or
+/// commands. This spreads a long queue over the group's sessions.
 const RUN_BYTES_MAX: usize = 256 << 10;
 const RUN_COMMANDS_MAX: usize = 8_192;
-/// The bytes that a command and a run are charged beyond their payloads.
+/// The overhead in bytes that each command and each run count against the queue's limit, besides their payloads.
 const COMMAND_BYTES: usize = 16;
 const RUN_BYTES: usize = 512;
 
@@ -107,8 +107,8 @@ impl Replies {
     }
 }
 
-/// Commands that are executed in order, or one read. Dropping it delivers the replies so far, and `Closed` for
-/// the other commands.
+/// Commands that are executed in order, or one read. Dropping a run delivers the replies that have arrived, and fails
+/// the other commands with `Closed`.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) commands: Commands,
@@ -145,7 +145,7 @@ impl Drop for Run {
     }
 }
 
-/// The signal that the queue may have room. Dropping it wakes those who wait for that.
+/// The signal that the queue may have room. Dropping the signal wakes the callers that wait for room.
 #[derive(Debug, Default)]
 pub(super) struct Room(RoomSlot);
 
@@ -170,8 +170,8 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    /// Removes the first runs of each lane, as many as `free` allows for it. The caller drops the signal after it
-    /// has unlocked the queue.
+    /// Removes runs from the front of each lane, as many as `free` allows for that lane. The caller must unlock the
+    /// queue before it drops the returned signal.
     pub(super) fn take(
         &mut self,
         free: impl Fn(Lane) -> usize,
@@ -233,8 +233,8 @@ pub(super) fn enqueue<'a>(
     if !waiting.is_closed && run.left() > 0 {
         let runs = waiting.calls.lanes.entry(lane).or_default();
         runs.push_back(run);
-        // Wake the worker only for the first run in its queue. A later one has to wait for a reply,
-        // which wakes the worker anyway.
+        // Wake the worker only for the first run in a lane. A later run has to wait for a reply, and that reply wakes
+        // the worker anyway.
         if runs.len() == 1 {
             handle.notify(waiting);
         }

@@ -1,9 +1,10 @@
-//! Splits a *run*, a list of commands to be executed in order, into requests to its group, and
-//! interprets their replies. It does no I/O.
+//! Splits a *run* (a list of commands to be executed in order) into requests to one group, and interprets the replies.
+//! This module does no I/O.
 //!
 //! - A refused batch is halved until the refused command is alone. The batches then grow again.
 //! - If a batch is refused while an earlier attempt may still be executed, an empty batch is sent under the same
-//!   number. Whichever the group applies first decides, and the reply says how many commands were executed.
+//!   number. The group executes whichever of the two it applies first, and the reply says how many commands were
+//!   executed.
 
 use bytes::Bytes;
 use machine::batch::{self, BATCH};
@@ -37,7 +38,7 @@ pub(super) struct Flight {
     pub(super) sender: Sender,
     body: Bytes,
     crc: u32,
-    /// The number of commands that wait for the request in flight, and the most that the next may have.
+    /// The number of commands that wait for the request in flight. `count_max` limits the commands in the next request.
     count: usize,
     count_max: usize,
     /// True if the request is being repeated as an empty batch, to settle whether its earlier
@@ -72,7 +73,7 @@ impl Flight {
         flight
     }
 
-    /// Prepares the next request, and fails the commands before it that are too long for any.
+    /// Prepares the next request. Commands at the front of the run that are too long for any request fail here.
     fn begin(&mut self) {
         self.sender.session.begin();
         (self.is_emptied, self.busy) = (false, 0);
@@ -179,8 +180,8 @@ impl Flight {
             // of its own commands.
             return (self.run.replies).fail(self.count, CallError::OutcomeUnknown);
         };
-        // Limit the next batch by the size of these replies. If its replies did not fit, the
-        // remaining commands would have to be sent and logged a second time.
+        // Limit the next batch by the size of these replies. If the next batch's replies did not fit, its remaining
+        // commands would have to be sent and logged a second time.
         self.count_max = match body.len() > KEPT_BYTES_MAX / 3 {
             true => ranges.len(),
             false => self.count_max.saturating_mul(2),
@@ -188,7 +189,7 @@ impl Flight {
         self.run.replies.push(body, ranges);
     }
 
-    /// Fails the commands that are left. Those that an attempt may have executed get `OutcomeUnknown`.
+    /// Fails the remaining commands. A command that an attempt may have executed gets `OutcomeUnknown`.
     pub(super) fn give_up(&mut self, error: CallError) {
         if self.sender.session.may_be_executed() {
             (self.run.replies).fail(self.count, CallError::OutcomeUnknown);

@@ -22,7 +22,7 @@ pub(super) struct Ticket(Stage, Turn);
 
 #[derive(Debug)]
 enum Stage {
-    /// The call is in a run, from this index on.
+    /// The call's commands are part of a run, and begin at this index of the run.
     Queued(RunSlot, usize),
     Outside(Box<Outside>),
 }

@@ -1,4 +1,5 @@
-//! The thread of a batching client, which sends each run to its group's leader until it is answered.
+//! The thread of a batching client. It sends each *run* (a list of commands) to the leader of the run's group until the
+//! run is answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,8 +29,8 @@ use crate::config::clock::SystemClock;
 /// The most requests that are in flight to one group. Each write among them has its own session.
 const WRITES_MAX: usize = 4;
 const READS_MAX: usize = 256;
-/// The time after which a request is sent again, elsewhere if possible. It doubles up to the maximum, so that a
-/// slow group answers in the end.
+/// The time after which a request is sent again, to another node if possible. The time doubles up to the maximum, so
+/// that even a slow group eventually answers in time.
 const PATIENCE_NS_MIN: u64 = 2_000_000_000;
 const PATIENCE_NS_MAX: u64 = 32_000_000_000;
 /// How often the worker looks for overdue requests and dead connections.
@@ -52,8 +53,8 @@ struct Sent {
     at: Time,
 }
 
-/// For the reads or the writes of one group, the number of runs in flight, and the idle sessions
-/// that can be reused.
+/// The number of runs in flight and the idle sessions that can be reused. Each group has one `Usage` for reads and one
+/// for writes.
 #[derive(Default)]
 struct Usage {
     flights: usize,
@@ -65,7 +66,7 @@ pub(super) struct Worker {
     pub(super) poll: Poll,
     queue: Arc<Queue<Calls>>,
     layout: Layout,
-    /// The number of cores of each node that differs from the layout, by the node's index.
+    /// The number of cores of each node for which the layout's number is wrong, by the node's index.
     cores: BTreeMap<usize, u16>,
     caller: Option<Caller>,
     upstreams: Upstreams,
@@ -258,7 +259,7 @@ impl Worker {
         self.repeat(sent, Outcome::Failed(now), now);
     }
 
-    /// Gives up a connection. If the nodes refuse the client for good, all runs in flight fail.
+    /// Drops a connection. If the nodes refuse the client permanently, all runs in flight fail.
     fn lose(&mut self, upstream: usize, now: Time) {
         self.upstreams.lose(upstream, now);
         let refusal = self.upstreams.take_refusal();
@@ -302,7 +303,7 @@ impl Worker {
     }
 }
 
-/// The runs that the worker has taken are dropped with it, even after a panic, so no caller waits for ever.
+/// The runs that the worker has taken are dropped with the worker, even after a panic, so no caller waits for ever.
 impl Drop for Worker {
     fn drop(&mut self) {
         self.queue.close();

@@ -120,7 +120,7 @@ impl HostName {
         Ok(())
     }
 
-    /// Begins one lookup, or repeated ones if there is a pause between them.
+    /// Begins to look up the name: once if there is no pause, and otherwise repeatedly with that pause.
     fn subscribe(
         &mut self,
         pause: Option<Duration>,

@@ -133,8 +133,8 @@ impl Lookup {
         }
     }
 
-    /// Calls `notify` with the resolved core 0 address of every named node, if any address has
-    /// changed since the last call.
+    /// If any address has changed since the last call, calls `notify` for every node that has a host name, with the
+    /// resolved address of the node's core 0.
     pub fn moved(&mut self, mut notify: impl FnMut(NodeId, SocketAddr)) {
         let version = self.shared.version.load(Ordering::Acquire);
         // A core must not block on the lock. The next turn tries again.
@@ -208,8 +208,8 @@ impl PeerAddresses {
         let Peers { named, connected } = &mut *peers;
         let peer = (named.get_mut(&node)).filter(|peer| peer.name.place() == endpoint)?;
         let before = peer.name.address();
-        // Lookups slow down only if the peer is connected and its address is known. The peer may
-        // have dialled this node, and clients still need its address.
+        // Lookups slow down only if the peer is connected and its address is known. A peer that dialled this node is
+        // connected without a known address, but clients still need that address.
         let mut cores = connected.range((node, 0)..=(node, u16::MAX));
         let is_settled = cores.next().is_some() && before.is_some();
         let say = |severity, kind, text| self.notices.say(severity, kind, node.0.into(), text);

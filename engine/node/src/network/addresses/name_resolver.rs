@@ -16,7 +16,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(2);
 /// The result of one lookup, which has at least one address unless it is an error.
 pub(crate) type LookupResult = io::Result<Vec<SocketAddr>>;
 
-/// A subscription to the addresses of one name. No further lookup follows once it is dropped.
+/// A subscription to the addresses of one name. Dropping the subscription ends the lookups.
 #[derive(Debug)]
 pub(crate) struct Subscription(SyncSender<()>);
 

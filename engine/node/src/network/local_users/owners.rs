@@ -1,11 +1,11 @@
 //! Asks the kernel which user owns the other end of a TCP connection.
 //!
-//! - The kernel's interface `sock_diag` finds one socket in microseconds. Sandboxes and small kernels
-//!   lack it, so a socket that it does not find is looked for in the tables in `/proc`, which takes
-//!   milliseconds and grows with the number of sockets.
-//! - Only a socket that a process still holds has an owner. The kernel shows user 0 for a socket
-//!   that its process has closed, although the bytes that it sent can still be read.
-//! - All descriptors are opened at the start, so a process that has run out of them can still ask.
+//! - The kernel's interface `sock_diag` finds one socket in microseconds. Sandboxes and small kernels lack that
+//!   interface. If it finds no socket, the tables in `/proc` are searched. That search takes milliseconds, and longer
+//!   with more sockets.
+//! - Only a socket that a process still holds has an owner. After the process has closed the socket, the kernel shows
+//!   user 0, although the bytes that were sent can still be read.
+//! - All descriptors are opened at the start, so the check still works when the process has run out of descriptors.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -83,7 +83,7 @@ impl Owners {
         owners
     }
 
-    /// Asks `sock_diag` for one socket. Returns `None` if that does not find it.
+    /// Asks `sock_diag` for the owner of one socket. Returns `None` if the socket is not found.
     fn diagnose(&self, ends: Ends) -> Option<Owner> {
         let (mut socket, mut reply) = (self.diagnosis.as_ref()?, [0; 1024]);
         // A reply that is left over would be taken for the answer to this question.

@@ -2,8 +2,8 @@
 //! and tokens.
 //!
 //! Revocations only ever grow, so nodes agree by taking the union of their lists, and need no consensus. A token file
-//! may also *refuse* all tokens of a holder, and that can be undone. So each node offers only its own refusals, and
-//! stores each peer's separately.
+//! may also *refuse* all tokens of a holder (the party to whom tokens are issued). Unlike a revocation, a refusal can
+//! be undone. So each node offers only its own refusals, and stores each peer's separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,7 @@ struct Document {
     /// The lists of the cluster's and of the regions' certificates, in the format of `revoked.txt`.
     certificates: [String; 2],
     tokens: RevokedTokens,
-    /// The holders that the node's own file of tokens refuses, once it has read that file.
+    /// The holders that the node's own token file refuses, or `None` until the node has read that file.
     refused: Option<BTreeSet<String>>,
 }
 
@@ -71,7 +71,7 @@ impl Revocations {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the tokens in `own` to the node's revocations, and those of the node to `own`.
+    /// Merges two sets of revoked tokens in both directions: `own`, and the node's set.
     pub fn exchange_tokens(&self, own: &mut RevokedTokens) {
         let mut state = self.state();
         let tokens = state.tokens.get_or_insert_default();
@@ -81,7 +81,7 @@ impl Revocations {
         }
     }
 
-    /// Offers the holders that this node refuses to its peers, and returns those that the peers refuse.
+    /// Tells the peers which holders this node refuses, and returns the holders that the peers refuse.
     #[must_use]
     pub fn exchange_refusals(&self, own: BTreeSet<String>) -> Refusals {
         let mut state = self.state();
@@ -92,7 +92,8 @@ impl Revocations {
         state.of_peers.clone()
     }
 
-    /// Adds the refusals that the node has remembered, for the peers that have not answered since its start.
+    /// Adds the refusals that the node has stored on its disk. They apply to the peers that have not answered since the
+    /// node started.
     pub fn recall_refusals(&self, remembered: Refusals) {
         let of_peers = &mut self.state().of_peers;
         for (peer, refused) in remembered {
@@ -147,7 +148,8 @@ impl Revocations {
         }
     }
 
-    /// Adds the revocations in a peer's document. Returns `None` if that is malformed or has another hash.
+    /// Adds the revocations in a peer's document. Returns `None` if the document is malformed or does not match the
+    /// hash.
     pub(crate) fn take(&self, peer: NodeId, document: &[u8], hash: &[u8]) -> Option<()> {
         (hash_of(document) == hash).then_some(())?;
         let mut document: Document = serde_json::from_slice(document).ok()?;

@@ -1,8 +1,7 @@
-//! Reports certificates that expire soon: a process's own, and those of its authorities.
+//! Reports certificates that expire soon: the certificate of the process, and those of its certificate authorities.
 //!
-//! "Soon" is a share of the certificate's lifetime, up to a fixed number of days. A report thus
-//! comes only after automatic issuers should have renewed, which they do at half or two thirds of
-//! the lifetime.
+//! "Soon" is a share of the certificate's lifetime, up to a fixed number of days. Automatic issuers renew at half or
+//! two thirds of the lifetime, so a report comes only when a renewal is overdue.
 
 use net::tls::certificate::{Link, Period};
 use net::tls::fault::Date;

@@ -27,8 +27,10 @@ const OTHERS: u32 = 0o037;
 const REVOKED: &str = "revoked.txt";
 /// The names of the certificate, the key, the nodes' authorities and the clients' authorities.
 const USUAL: [&str; 4] = ["cert.pem", "key.pem", "nodes.pem", "clients.pem"];
-/// The names that the first three files have in a Kubernetes TLS secret. If `ca.crt` stood for both authorities,
-/// whoever may request a client's certificate could request a node's.
+/// The names that the first three files have in a Kubernetes TLS secret.
+///
+/// `ca.crt` does not also replace `clients.pem`, because anyone who may request a client certificate could then request
+/// a node certificate.
 const OF_SECRET: [&str; 3] = ["tls.crt", "tls.key", "ca.crt"];
 
 /// A folder of certificates, and the names that its files have.
@@ -117,8 +119,8 @@ impl Folder {
         })
     }
 
-    /// Converts a failure to an error. It returns `Credentials` if that error's own message is the
-    /// complete description, and otherwise `File` with the description.
+    /// Converts a failure to a `TlsError`. The result is `Credentials` if that variant's message describes the failure
+    /// completely. Otherwise it is `File`, with the full description.
     pub(super) fn refuse(&self, unusable: Unusable) -> TlsError {
         let (dir, text) = (self.dir.clone(), self.describe(&unusable));
         if text == unusable.error.to_string() {

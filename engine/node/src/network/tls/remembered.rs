@@ -1,4 +1,4 @@
-//! Keeps the certificates that a node knows as revoked in its data folder.
+//! Stores the revoked certificates that a node knows of in the node's data folder.
 
 use std::path::Path;
 use std::sync::PoisonError;

@@ -1,4 +1,4 @@
-//! Latency histograms to take away, and the writer of HdrHistogram's interval log. Values are nanoseconds.
+//! Exports latency histograms, and writes them in HdrHistogram's interval log format. Values are nanoseconds.
 //!
 //! | tag | values |
 //! |---|---|
@@ -18,12 +18,12 @@ pub use shard::metrics::histograms::{
 
 use super::lock;
 
-/// The time for which a reader waits for a core, and the most readers that may wait.
+/// How long a reader waits for a core's histograms, and the maximum number of waiting readers.
 const PATIENCE: Duration = Duration::from_secs(5);
 const READERS_MAX: usize = 64;
 
-/// Returns the histograms of cores under the tags of this module. A core knows an operation only by its number,
-/// and has no sums by operation or by group.
+/// Returns the cores' histograms under the tags that this module's table lists. It adds what a core lacks: the names of
+/// operations, and the sums by operation and by group.
 #[must_use]
 pub fn tagged(of_cores: &Histograms, name_of: impl Fn(u8) -> Option<String>) -> Histograms {
     let mut all = Histograms::default();
@@ -47,7 +47,7 @@ pub fn tagged(of_cores: &Histograms, name_of: impl Fn(u8) -> Option<String>) -> 
     all
 }
 
-/// The threads that wait for one core's histograms. A core encodes them only while some thread does.
+/// The threads that wait for one core's histograms. A core encodes its histograms only while a thread is waiting.
 #[derive(Debug, Default)]
 pub(super) struct Readers(Mutex<Vec<Sender<Vec<u8>>>>);
 

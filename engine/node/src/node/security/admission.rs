@@ -1,4 +1,4 @@
-//! Decides whom a node's ports admit, besides the holders of valid certificates, and whom they keep out.
+//! Decides whom a node's ports admit and whom they keep out, apart from the holders of valid certificates.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -10,8 +10,8 @@ use crate::config::gateway::GatewayOptions;
 use crate::network::local_users::{LocalUsers, UserChecker};
 use crate::network::tls::Tls;
 
-/// The paths, relative to a node's folder of certificates, at which the authority's private keys
-/// may have been copied by mistake.
+/// The paths to which the certificate authority's private keys may have been copied by mistake. They are relative to a
+/// node's folder of certificates.
 const AUTHORITY_FOLDERS: [&str; 3] = ["", "authority", "../authority"];
 const AUTHORITY_KEYS: [&str; 2] = ["nodes.key", "clients.key"];
 
@@ -49,8 +49,9 @@ impl Security {
         }
     }
 
-    /// Starts the check of local users for cores that listen at this address, if they need one. Beyond the
-    /// loopback, they either demand certificates or trust the network.
+    /// Starts the check of local users for cores that listen at this address, if they need the check.
+    ///
+    /// Cores that listen beyond the loopback do not, because they either demand certificates or trust the network.
     pub(crate) fn checker_of_cores(
         &self,
         address: SocketAddr,
@@ -72,7 +73,7 @@ impl Security {
         }
     }
 
-    /// Makes the certificates that the node has ever known as revoked stay revoked.
+    /// Stores the node's revocations in its folder, so that a revoked certificate stays revoked.
     pub(crate) fn remember_revocations(&self, dir: &Path) -> Result<(), EngineError> {
         let remember = |tls: Option<&Tls>, name| match tls {
             Some(tls) => tls.remember_revocations(dir, name),

@@ -1,8 +1,8 @@
 //! Adaptive busy-polling, which decides whether an idle thread polls once more or sleeps.
 //!
 //! - A thread polls only for a limited time after the last event, so an idle node uses no CPU.
-//! - If most recent events arrived later than that, polling would be wasted, and the thread sleeps
-//!   at once.
+//! - If most of the recent events arrived after that time had passed, polling would be wasted, and the thread sleeps at
+//!   once.
 //! - The thread yields before each poll. If another thread then runs for long, the CPU is
 //!   contended, and the polling thread goes to sleep.
 
@@ -47,7 +47,7 @@ impl BusyPoll {
         }
     }
 
-    /// Records an event. The wait before it counts the same whether the thread slept or polled.
+    /// Records an event. The wait before the event enters the moving average whether the thread slept or polled.
     pub fn stirred(&mut self, now: Time) {
         let is_short = now.since(self.last) <= self.most;
         self.short -= self.short / WEIGHT;

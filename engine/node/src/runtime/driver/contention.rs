@@ -1,11 +1,11 @@
 //! Detects that a pinned core shares its CPU with other busy threads, and then unpins it.
 //!
-//! - Nodes in other containers may pin a core to the same processor, and are invisible here. But
-//!   the kernel counts how long a thread was ready to run and waited.
+//! - Nodes in other containers may pin a core to the same processor, and this node cannot see them. But the kernel
+//!   counts how long a thread was ready to run and waited.
 //! - The check runs once a second while there is work. Two busy cores on one processor each wait half
 //!   of the time, whereas occasional other work causes only short waits.
-//! - An unpinned core stays unpinned: the scheduler places it. A core whose processor an operator
-//!   named stays pinned.
+//! - An unpinned core stays unpinned: the scheduler places it. If an operator chose the processor, the core stays
+//!   pinned.
 #![expect(unsafe_code, reason = "the processors of a thread have no safe call")]
 
 use std::fs::File;

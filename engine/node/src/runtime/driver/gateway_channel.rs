@@ -3,7 +3,8 @@
 //! - The channel has a pair of queues for each thread of the gateway, so these
 //!   threads share no queue. To the core, each queue pair looks like a client connection that opens once
 //!   and never closes.
-//! - Further pairs serve the ledger clients within a server, which use them as a gateway's thread does.
+//! - Further pairs serve the ledger clients inside a server process. Such a client uses its pair just as a gateway
+//!   thread does.
 //! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
 //!   detects corruption in memory.
 //! - Each direction preserves order. A receiver checks its queue and marks itself asleep under one
@@ -184,7 +185,7 @@ impl GatewayChannel {
     }
 }
 
-/// The core's end of the channel, as connections of its transport.
+/// The core's end of the channel. The core's transport treats each queue pair as a connection.
 #[derive(Debug)]
 pub(crate) struct CoreEnd {
     pairs: Arc<[QueuePair]>,

@@ -41,7 +41,7 @@ const RING_ENTRIES: usize = 256;
 /// seconds.
 const PREEMPT_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// Runs a core until `stop` is set and it is woken.
+/// Runs a core until `stop` is set and the core is woken.
 pub(crate) fn run<B: Build>(
     config: CoreConfig,
     listener: TcpListener,

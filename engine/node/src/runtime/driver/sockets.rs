@@ -109,7 +109,7 @@ impl Sockets {
         self.tcp.borrow_mut().wait(timeout)
     }
 
-    /// Sleeps until the epoll has an event, for a time that its own timeout would round up.
+    /// Sleeps until the epoll has an event, or for a timeout so short that epoll's own timeout would round it up.
     fn wait_briefly(&self, timeout: Duration) -> io::Result<()> {
         if timeout.is_zero() || self.rest().is_none() {
             return Ok(());

@@ -48,8 +48,8 @@ impl Wake {
         Arc::clone(&self.pull)
     }
 
-    /// Wakes the core whenever `source` has new input, as an io_uring has when the kernel completes
-    /// its I/O.
+    /// Wakes the core whenever `source` has new input. For example, an io_uring has input when the kernel completes its
+    /// I/O.
     ///
     /// # Errors
     /// Fails if the descriptor cannot be added to the core's epoll.

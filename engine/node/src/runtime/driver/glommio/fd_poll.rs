@@ -1,5 +1,5 @@
-//! Polls a descriptor while the executor sleeps, on a ring of its own, and writes to the
-//! executor's wake fd when it is ready.
+//! Polls a descriptor on a separate ring while the executor sleeps. When the descriptor is ready, the ring writes to
+//! the executor's wake fd.
 //!
 //! - The poll is armed only before the core sleeps. A running core checks the descriptor itself, and is
 //!   not interrupted.
