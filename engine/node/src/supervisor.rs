@@ -1,5 +1,8 @@
-//! Keeps a node running: formats its folder if that is new, starts the node with its background services, and
-//! restarts both after an error that a restart repairs, such as a damaged file that peers can replace.
+//! Keeps a node running, and restarts it after an error that a restart repairs, such as a damaged file that peers can
+//! replace.
+//!
+//! The supervisor formats the folder if the folder is new. It starts and restarts the node together with the node's
+//! background services.
 //!
 //! - An operator's declaration of losses holds for the first start only.
 //! - Clients, channels and stoppers that were taken from a supervisor stay valid across restarts.
@@ -29,7 +32,7 @@ use crate::runtime::service_thread::ServiceThread;
 pub use crate::supervisor::builder::SupervisorBuilder;
 use crate::telemetry::front_ends::FrontEnds;
 
-/// The state machines and the background services that a [`Supervisor`] starts, and starts again.
+/// The state machines and the background services that a [`Supervisor`] starts and restarts.
 pub trait Workload {
     /// Starts the node, by giving [`NodeBuilder::start`] the function that creates the state machines.
     ///
@@ -37,7 +40,8 @@ pub trait Workload {
     /// Returns the errors of that method.
     fn start_node(&mut self, builder: NodeBuilder) -> Result<Node, EngineError>;
 
-    /// Starts the threads that run beside a node. They are stopped in this order once the node has ended.
+    /// Starts the threads that run beside a node. Once the node has ended, they are stopped in the order of the
+    /// returned list.
     ///
     /// # Errors
     /// An error ends the supervisor.
@@ -72,7 +76,7 @@ struct FirstStart {
 }
 
 impl Supervisor {
-    /// Begins to describe the node that keeps the data of this application in the folder `dir`.
+    /// Returns a builder for the node that keeps the data of this application in the folder `dir`.
     pub fn builder(dir: impl Into<PathBuf>, application: Application) -> SupervisorBuilder {
         SupervisorBuilder::new(Node::builder(dir).application(application))
     }
@@ -89,7 +93,7 @@ impl Supervisor {
         &self.folder
     }
 
-    /// Returns the cluster's layout, with the addresses of this start.
+    /// Returns the cluster's layout, with the addresses that the node was started with.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         self.first_start.discovery.layout()
@@ -107,7 +111,8 @@ impl Supervisor {
         self.front_ends.clone()
     }
 
-    /// Makes the node exchange revoked tokens with its peers, and returns its revocations once it has asked them.
+    /// Makes the node exchange revoked tokens with its peers. Returns the node's revocations after it has asked the
+    /// peers.
     #[must_use]
     pub fn share_revoked_tokens(&self) -> Revocations {
         self.revocations.exchange_tokens(&mut RevokedTokens::new());

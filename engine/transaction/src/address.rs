@@ -5,8 +5,9 @@
 //! local cluster may leave that half zero, and then equals the group's number.
 
 /// The address for an event whose ledger is neither in the local cluster nor in the region map.
-/// This node's map may be outdated, so the chain is refused only after its transaction has been
-/// ended in a way that all nodes see.
+///
+/// The event's chain is not refused at once, because this node's map may be outdated. Its transaction is first ended in
+/// a way that all nodes see.
 pub const NOWHERE: u64 = u64::MAX;
 
 /// Returns the address of a group in a cluster. It uses only the lower 32 bits of `cluster`, which

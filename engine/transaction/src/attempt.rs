@@ -12,15 +12,16 @@
 //! ```
 //!
 //! `Screen` applies only to chains of accounts, and `Examine` only to the events for which `CheckIds` has found a
-//! possible conflict. A payment between regions checks its ids before it goes on as in the first two lines.
+//! possible conflict. A payment between regions first checks its ids, and then continues as in the first two lines of
+//! the diagram.
 //!
-//! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
-//! the *gate*. On the *shortcut*, the payee's region sends its vote straight to the deciding group.
-//! Each group prepares its part as an *intent*, whose events are validated but not executed. A chain
-//! goes through the step `HomeGroup` if another cluster decides, or if the chain is aborted before the
-//! home group has reserved. A chain starts another attempt if, and only if, the home group's record says
-//! [`RESTARTED`], or that a resolver has voided the attempt.
-//! All coordinators of a request therefore agree on whether the chain has ended.
+//! The *home group* is the chain's first group in the client's region. The ledger's interface calls that group the
+//! *gate*. The *last agent* is a deciding group that votes after all others. On the *shortcut*, the payee's region
+//! sends its vote straight to the deciding group. Each group prepares its part as an *intent*, whose events are
+//! validated but not executed. A chain goes through the step `HomeGroup` if another cluster decides, or if the chain is
+//! aborted before the home group has reserved. A chain starts another attempt if, and only if, the home group's record
+//! says [`RESTARTED`] or shows that a resolver has voided the attempt. All coordinators of a request therefore agree on
+//! whether the chain has ended.
 
 mod id_checks;
 mod intents;
@@ -47,13 +48,15 @@ const BUSY_MAX: u32 = 2_000;
 /// The number of "busy" answers from remote groups after which a chain fails. It is low because
 /// each retry costs a round trip between regions.
 const BUSY_REMOTE_MAX: u32 = 20;
-/// The number of rounds, about a third of a second, for which an attempt keeps its reservations
-/// while another transaction holds its ids. It must release them long before a resolver considers
-/// it abandoned.
+/// The number of rounds for which an attempt keeps its reservations while another transaction holds its ids.
+///
+/// These rounds take about a third of a second. The attempt must release its reservations long before a resolver
+/// considers it abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// Replaces `HELD_ROUNDS_MAX` for an attempt that is in the wait queue of an account in another
-/// region. It is low because an older payment in the opposite direction may be waiting for this
-/// attempt. A restart costs little, since the chain keeps its position in the queue.
+/// Replaces `HELD_ROUNDS_MAX` for an attempt that is in the wait queue of an account in another region.
+///
+/// The limit is low because an older payment in the opposite direction may be waiting for this attempt. A restart costs
+/// little, since the chain keeps its position in the queue.
 const IN_QUEUE_ROUNDS_MAX: u32 = 1;
 /// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
@@ -61,12 +64,12 @@ pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.nu
 /// `pending_transfer_expired`, but the records must distinguish it from [`GIVEN_UP`].
 pub(crate) const EXPIRED_PENDING: u32 = 1105;
 
-/// The status with which a combined attempt (all chains of a request as one transaction) ends if the
-/// request is to be split at the failed event. Clients never see it.
+/// The status that ends a combined attempt (all chains of a request as one transaction) if the request must be split at
+/// the failed event. Clients never see it.
 const SPLIT: u32 = 1107;
 
-/// Returns whether a status says something about a customer, so that only the regions of the client and
-/// of the failed event may learn it.
+/// Returns whether a status reveals something about a customer. Only the client's region and the failed event's region
+/// may learn such a status.
 pub(crate) fn is_confidential(status: u32) -> bool {
     ![0, GIVEN_UP, RESTARTED, MOVED].contains(&status) && !is_planted(Mutant::CauseTravels)
 }
@@ -74,13 +77,13 @@ pub(crate) fn is_confidential(status: u32) -> bool {
 /// The phase of the two-phase commit that an attempt is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CommitStep {
-    /// The other groups are queried for the ids of the chain's accounts, so that a chain which must
-    /// fail leaves no record.
+    /// The other groups are queried for the ids of the chain's accounts first, so that a chain that is certain to fail
+    /// leaves no record.
     Screen,
     /// The groups of the client's region reserve their events.
     Reserve,
-    /// The other groups are queried for the ids after reserving. Of two chains that
-    /// race for an id, at least one then sees the other.
+    /// After the reservation, the other groups are queried for the chain's ids. If two chains race for an id, at least
+    /// one of them then sees the other.
     CheckIds,
     /// All groups report in detail on the events for which `CheckIds` has found a possible conflict.
     Examine,
@@ -90,8 +93,8 @@ pub(crate) enum CommitStep {
     /// The groups of remote regions reserve their events. If the payee votes directly, the deciding
     /// group decides in the same round.
     ReserveRemote,
-    /// The home group (the chain's first local group) records either that it hands the decision over to
-    /// the deciding group, or that the transaction is aborted before that (withdrawn).
+    /// The home group (the chain's first local group) records one of two things: that it hands the decision over to the
+    /// deciding group, or that the transaction is withdrawn (aborted before the handover).
     HomeGroup,
     /// The deciding group posts or voids its part, which is the commit point.
     Decide,
@@ -141,15 +144,14 @@ pub(crate) struct CommitAttempt {
     held_rounds: u32,
     intents: IntentState,
     checks: IdChecks,
-    /// The group of each event according to its ledger. It is set only if an event was sent elsewhere, to the group
-    /// that has its pending transfer.
+    /// The group that keeps each event's ledger. This is set only if some event was sent to a different group, namely
+    /// the group that has the event's pending transfer.
     routed_groups: Option<Vec<u64>>,
 }
 
 impl CommitAttempt {
-    /// Creates an attempt of a chain. `groups` has the group of each event. If the chain is not
-    /// closed (its last event is flagged `linked`), `groups` omits that event, which no group needs to
-    /// see.
+    /// Creates an attempt of a chain. `groups` has the group of each event. If the chain is not closed (its last event
+    /// is flagged `linked`), `groups` omits that last event, because no group needs to see it.
     pub(crate) fn new(
         number: u128,
         events: Vec<Transfer>,
@@ -317,10 +319,11 @@ impl CommitAttempt {
         }
     }
 
-    /// Handles a remote group that did not respond, which aborts an attempt that is still
-    /// reserving. If the group did reserve, the decision will release that reservation. An
-    /// unresponsive decider is removed from `deciders`, so that later attempts of this request
-    /// choose another.
+    /// Handles a timeout of a remote group.
+    ///
+    /// The timeout aborts an attempt that is still reserving. If the group did reserve, the decision will release that
+    /// reservation. An unresponsive decider is removed from `deciders`, so that later attempts of this request choose
+    /// another decider.
     pub(crate) fn timed_out(&mut self, at: usize, deciders: &mut Vec<u64>) {
         self.is_decider_silent |= self.step == CommitStep::Decide;
         if self.step != CommitStep::ReserveRemote {
@@ -339,8 +342,8 @@ impl CommitAttempt {
             }
         }
         part.is_silent = status == GIVEN_UP;
-        // A restart with another decider is pointless if a region with events is unresponsive too,
-        // so that failure takes precedence.
+        // A restart with another decider is pointless if a region with events is unresponsive too. That region's
+        // failure therefore takes precedence.
         if self
             .abort_reason
             .is_none_or(|(_, status)| status == RESTARTED)
@@ -358,8 +361,8 @@ impl CommitAttempt {
             CommitStep::ReserveRemote => self.after_vote().or_else(|| self.after_remote_reserve()),
             CommitStep::HomeGroup => self.after_home_group(),
             CommitStep::Decide => self.outcome_at(self.decider).or_else(|| {
-                // This coordinator may be unable to reach the decider, while a resolver has reached it
-                // and has already applied the outcome at the home group.
+                // This coordinator may be unable to reach the decider. A resolver may have reached the decider
+                // meanwhile, and applied the outcome at the home group.
                 self.outcome_at(self.home_part)
             }),
             CommitStep::Screen
@@ -373,8 +376,8 @@ impl CommitAttempt {
 
     fn enter(&mut self, step: CommitStep) {
         if matches!(step, CommitStep::Delegate | CommitStep::HomeGroup) {
-            // Discard the home group's earlier answer, because only a new one proves that the group has
-            // handed the transaction to the decider or withdrawn it.
+            // Discard the home group's earlier answer. Only a new answer proves that the group has withdrawn the
+            // transaction or handed it to the decider.
             self.parts[self.home_part].answer = None;
         }
         self.step = step;
@@ -433,8 +436,8 @@ impl CommitAttempt {
         self.after_reserving()
     }
 
-    /// Returns the first event of a part whose ids another transaction holds, if this attempt must
-    /// release its reservations and restart.
+    /// Decides whether this attempt must release its reservations and restart, because another transaction holds the
+    /// ids of one of its parts. If so, returns the first event of that part.
     ///
     /// Two requests for the same ids may each have reserved in a different group. To avoid a
     /// deadlock, an attempt waits only for groups with higher addresses than all groups in which it
@@ -475,8 +478,8 @@ impl CommitAttempt {
         Some(CommitStep::Decide)
     }
 
-    /// Adopts the outcome that a part has recorded, whatever this coordinator requested. Returns
-    /// `None` if the part has not ended.
+    /// Adopts the outcome that a part's group has recorded, even if this coordinator requested a different outcome.
+    /// Returns `None` if the part has not ended.
     fn outcome_at(&mut self, at: usize) -> Option<CommitStep> {
         self.abort_reason = match self.parts[at].state()? {
             State::Posted => None,
@@ -488,8 +491,8 @@ impl CommitAttempt {
         Some(CommitStep::Follow)
     }
 
-    /// Returns the step after the reserve phase: one that obtains the decision, or `Follow` if the
-    /// outcome is already known.
+    /// Returns the step after the reserve phase. That is `Follow` if the outcome is already known, and otherwise a step
+    /// that obtains the decision.
     fn after_reserving(&mut self) -> CommitStep {
         // A remote group's outcome is trusted only if that group is the decider.
         let counts = |at: usize, part: &Part| !part.is_remote || at == self.decider;
@@ -514,9 +517,9 @@ impl CommitAttempt {
 
     /// Adopts the decider that the groups have recorded, and aborts the attempt if they disagree.
     ///
-    /// A group keeps the first decider that it is given, which may come from another coordinator with a
-    /// different map of regions. Only that decider may end the transaction, so a transaction whose
-    /// groups recorded different deciders cannot be posted.
+    /// A group keeps the first decider that it is given. That choice may come from another coordinator with a different
+    /// map of regions. Only that decider may end the transaction, so a transaction whose groups recorded different
+    /// deciders cannot be posted.
     fn adopt_recorded_decider(&mut self) {
         let first = self.local_parts().find(|part| part.is_reserved());
         let recorded = first.and_then(Part::decider);
@@ -565,12 +568,11 @@ impl CommitAttempt {
             .or(self.abort_reason)
     }
 
-    /// Returns the reason for aborting the attempt if this is its first failed event.
+    /// Returns the reason for aborting the attempt, given that `found` is the attempt's first failed event.
     fn reason_for(&self, found: Reason) -> Reason {
         match self.intents.splits_from {
-            // With an outdated routing, any failure counts as `MOVED`. A post that names no ledger may
-            // have failed in the ledger's former group because only the new group has the pending
-            // transfer.
+            // If the events were routed to outdated groups, any failure counts as `MOVED`. For example, a post that
+            // names no ledger may have failed in the former group only because its pending transfer is in the new one.
             _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
             Some(first) if found.0 >= first => (found.0, SPLIT),
             _ if self.intents.is_combined => (0, RESTARTED),
@@ -592,7 +594,7 @@ impl CommitAttempt {
             let event = answer.event.get() as usize;
             let reason = match part.state()? {
                 State::Refused => Some((part.blamed(&answer), part.status())),
-                // A remote region that does not decide may blame only its own events.
+                // A remote region that is not the decider may name only its own events as the cause.
                 State::Void
                     if part.is_remote && at != self.decider && !part.positions.contains(&event) =>
                 {
@@ -607,16 +609,16 @@ impl CommitAttempt {
         });
         let (is_concealed, (event, status)) = reasons.min()?;
         if is_concealed && self.is_voided_by_vote() && !self.parts[self.home_part].has_outcome() {
-            // Only the payee knows the cause. If it has not reported the cause, the next attempt
-            // queries it again.
+            // Only the payee knows the cause. If the payee has not reported it, the next attempt asks the payee again.
             return self.first_failed_event().or(Some((0, RESTARTED)));
         }
         Some((event.min(self.events.len() - 1), status))
     }
 
-    /// Returns the failure that is reported to the client. For a repeated payment between regions, only
-    /// local groups are asked. The status `exists` of the first local event is therefore reported for
-    /// the chain's first event, as a single group would report it.
+    /// Returns the failure that is reported to the client.
+    ///
+    /// When a client repeats a payment between regions, only local groups are asked. If the first local event has the
+    /// status `exists`, that status is reported for the chain's first event, as a single group would report it.
     fn reported(&self, event: usize, status: u32) -> Reason {
         let is_first_local = event == self.parts[self.home_part].first_position();
         match is_first_local
@@ -628,8 +630,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns a result for each event, in order. Events in remote regions get timestamps based on the
-    /// home group's, because remote clocks are not used.
+    /// Returns a result for each event, in order. Events in remote regions get timestamps that are based on the home
+    /// group's timestamp, because remote clocks are not used.
     pub(crate) fn results(&self) -> Vec<CreateResult> {
         let mut results = vec![CreateResult::new(0, 0); self.events.len()];
         let timestamp_of = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());

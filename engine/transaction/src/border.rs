@@ -7,18 +7,18 @@
 //! | report the state | every region |
 //! | void if undecided | every region, at a decision cluster, if the number is a hash or its originator has left the map |
 //!
-//! - A malicious region can therefore take no more than the limits of the accounts that other
-//!   regions keep for it.
-//! - Transaction numbers from before format level 5 can be guessed, so knowing one grants no rights.
-//!   Knowing a hashed number grants the right to void an undecided transaction, because only the
-//!   chain's regions know that number, and each of them could have refused the chain anyway. A payee
-//!   can thus end a payment whose payer died before the decision cluster heard of the payment.
-//! - A decision cluster that was put back from a copy, or formatted again, may have forgotten that it posted a
-//!   payment. A payee may therefore void only payments that are younger than the cluster's data folder, and
-//!   learns the outcome of older ones from the payer's region.
-//! - Nobody may reserve, post or void a transaction of a cluster that a restore has replaced. This
-//!   fences off a surviving node of the old cluster, which has the region's certificate, but uses only
-//!   the old cluster's transaction numbers.
+//! - A malicious region can therefore debit only the accounts that other regions keep for it, and only up to their
+//!   limits.
+//! - Transaction numbers from before format level 5 can be guessed, so knowing such a number grants no rights. Knowing
+//!   a hashed number grants the right to void an undecided transaction, because only the chain's regions know that
+//!   number, and each of them could have refused the chain anyway. A payee can thus end a payment whose payer died
+//!   before the decision cluster heard of the payment.
+//! - A decision cluster whose folders were restored from a copy, or formatted again, may have forgotten that it posted
+//!   a payment. A payee may therefore void only payments that are younger than the cluster's data folder, and learns
+//!   the outcome of older ones from the payer's region.
+//! - Nobody may reserve, post or void a transaction of a cluster that a restore has replaced. This fences off a
+//!   surviving node of the old cluster. Such a node has the region's certificate, but uses only the old cluster's
+//!   transaction numbers.
 //! - The answer to a query of the state does not say why a transaction has failed.
 //! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
@@ -95,7 +95,7 @@ impl Border<'_> {
         self.judge_remembering(u64::MAX, from, group, operation, body)
     }
 
-    /// Acts as [`Self::judge`] in a cluster that surely remembers only its decisions of the last `memory_ns`.
+    /// Acts as [`Self::judge`] for a cluster that may have forgotten the decisions that are older than `memory_ns`.
     #[must_use]
     pub fn judge_remembering(
         &self,
@@ -201,9 +201,8 @@ impl Border<'_> {
         (!is_its).then_some(Reason::NotItsAccount(debited))
     }
 
-    /// Returns whether the number or id lies in the range of a cluster that is in the map of regions
-    /// and is not the sender's. A cluster from which the sender was restored does not count as the
-    /// sender's.
+    /// Returns whether the number or id lies in the range of a cluster that the map of regions lists, other than the
+    /// sender's cluster. A cluster from which the sender was restored counts as another cluster.
     fn is_anothers(&self, from: &Region, number: u128) -> bool {
         let owner = address::owner(number);
         owner != from.cluster as u32 && self.regions.answering_for(owner).is_some()
@@ -236,8 +235,8 @@ impl Border<'_> {
     }
 }
 
-/// Returns whether a region may have a group at this address. The map of regions does not count the
-/// groups that splits have added, so the check allows for them.
+/// Returns whether a region may have a group at this address. The map's count of groups omits those that splits have
+/// added, so the check also accepts higher group numbers.
 const fn may_have(region: &Region, group: u64) -> bool {
     let splits = if region.decides {
         0
@@ -247,9 +246,10 @@ const fn may_have(region: &Region, group: u64) -> bool {
     address::group(group) < region.groups + splits
 }
 
-/// Returns the facts that a region may state about its chain: the fingerprint, the number of groups, a
-/// home group if it lies in that region, whether the chain must follow the previous one, and since when
-/// it has waited.
+/// Returns the context of a chain, reduced to the facts that another region may state.
+///
+/// These facts are the fingerprint, the number of groups, the home group if it lies in that region, whether the chain
+/// must follow the previous chain, and the time since which the chain has waited.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;
@@ -284,8 +284,8 @@ pub fn passed(verdicts: &[Verdict]) -> Vec<u8> {
     body
 }
 
-/// Builds the reply to the remote region from the refusals and the group's answers, which it
-/// consumes from the front of `answers`. `decides` is true at a decision cluster.
+/// Builds the reply to the remote region from the refusals and the group's answers. The answers that it uses are
+/// removed from the front of `answers`. `decides` is true at a decision cluster.
 pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8> {
     let mut body = Vec::new();
     for verdict in verdicts {
@@ -297,7 +297,7 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
-        // Another region cannot reroute its request when a ledger has moved to a new group, so it is
+        // Another region cannot reroute its request when a ledger has moved to a new group. That region is therefore
         // told that the debit account was not found.
         if answer.status == MOVED
             && !decides

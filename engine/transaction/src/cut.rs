@@ -1,16 +1,18 @@
-//! Finds a consistent cut (a snapshot of all groups that has each chain whole or not at all), without stopping any
-//! write.
+//! Finds a consistent cut without stopping any write. A *cut* is a snapshot of all groups that contains each chain
+//! either completely or not at all.
 //!
-//! A restore uses the same cut: every row up to one time, and the rest of each chain that some group has posted by
-//! then. A post is later than all intents of its chain, so the cut has no effect without its cause.
+//! The cut has every row up to one time. If any group has posted its part of a chain by that time, the cut also has the
+//! rest of that chain. A restore uses the same definition. A post is later than all intents of its chain, so the cut
+//! has no effect without its cause.
 //!
-//! 1. The time is that of the latest row in any group, so the cut has all that was acknowledged before.
+//! 1. The cut's time is that of the latest row in any group, so the cut has every write that was acknowledged before
+//!    the search.
 //! 2. Each group lists its *candidates*, the transactions that are open or were posted after that time.
 //! 3. A group whose time is behind could still add earlier rows. It is asked to *close its time*, that is, to assign
-//!    only later timestamps, and step 2 repeats. Each time then has only one cut, so of any two cuts one contains the
-//!    other.
-//! 4. Each group says when it has posted the candidates. This step repeats for a chain of the cut until every group
-//!    has posted it.
+//!    only later timestamps, and step 2 repeats. There is then only one cut for each time, so a later cut always
+//!    contains an earlier cut.
+//! 4. Each group says when it has posted the candidates. For a chain that belongs to the cut, this step repeats until
+//!    every group has posted the chain.
 //!
 //! A search that cannot write skips step 3, and repeats step 2 until no group has added a row.
 
@@ -23,7 +25,7 @@ use zerocopy::little_endian::U128;
 use crate::mutants::{Mutant, is_planted};
 use crate::{Ask, Garbled};
 
-/// The pause before the second repetition of a step. It doubles with each further one.
+/// The pause before the second repetition of a step. The pause doubles with each further repetition.
 const PAUSE_NS: u64 = 100_000;
 const PAUSE_NS_MAX: u64 = 100_000_000;
 
@@ -49,7 +51,7 @@ enum Method {
     Retreating,
 }
 
-/// The search for one cut. The default one finds the present cut by reads alone.
+/// The search for one cut. `CutSearch::default()` finds the present cut by reads alone.
 #[derive(Debug, Default)]
 pub struct CutSearch {
     step: Step,
@@ -62,8 +64,8 @@ pub struct CutSearch {
 }
 
 impl CutSearch {
-    /// Begins the search for the present cut, of which the reader needs the rows of these groups. No later write
-    /// changes those rows.
+    /// Begins the search for the present cut. `needed` lists the groups whose rows the reader needs. No later write
+    /// changes those groups' rows in the cut.
     #[must_use]
     pub fn closing(needed: Vec<u64>) -> Self {
         match is_planted(Mutant::CutNotClosed) {
@@ -75,7 +77,7 @@ impl CutSearch {
         }
     }
 
-    /// Begins the search for the cut at a time before which no group can add a row any more.
+    /// Begins the search for the cut at `time`. No group may still be able to add a row before that time.
     #[must_use]
     pub fn at(time: u64) -> Self {
         Self {
@@ -85,8 +87,8 @@ impl CutSearch {
         }
     }
 
-    /// Begins the search for the latest cut in which copies of the groups have every chain whole. Each copy has all its
-    /// rows up to `time`.
+    /// Begins the search for the latest cut in which read-only copies of the groups contain every chain completely.
+    /// Each copy has all its rows up to `time`.
     #[must_use]
     pub fn in_copies(time: u64) -> Self {
         Self {
@@ -181,8 +183,8 @@ impl CutSearch {
         let before = std::mem::replace(&mut self.groups, ends.collect());
         let is_closing = matches!(self.method, Method::Closing(_));
         if self.step == Step::Time {
-            // Use the time of the last row, because each search advances the last timestamp. In an idle cluster, every
-            // read would otherwise cause another write.
+            // Use the time of the last row and not the group's last timestamp, which each search advances. In an idle
+            // cluster, every read would otherwise cause another write.
             let times = lists.iter().map(|&(last, of_row)| match is_closing {
                 true => of_row.first().unwrap_or(last).get() as u64,
                 false => last.get() as u64,
@@ -212,8 +214,10 @@ impl CutSearch {
         Ok(())
     }
 
-    /// Returns the groups that could still change the part of the cut that the reader needs. A group whose rows it does
-    /// not need matters only if it could still commit a transaction that involves a needed group.
+    /// Returns the groups that could still change the part of the cut that the reader needs.
+    ///
+    /// A group whose rows the reader does not need matters only if it could still commit a transaction that involves a
+    /// needed group.
     fn behind(&self, lists: &[(&U128, &[U128])]) -> Vec<u64> {
         let is_settled = |group: &u64| {
             let list = lists.get(*group as usize);

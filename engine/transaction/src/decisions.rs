@@ -23,8 +23,8 @@ const OTHER_SIDE: u128 = 1 << 32;
 #[must_use]
 pub(crate) fn event(number: u128) -> Transfer {
     Transfer {
-        // The complement has its lowest bits set, so it cannot collide with the ids of the
-        // transaction's own rows.
+        // The number's complement has its lowest bits set, so it cannot collide with the ids of the transaction's own
+        // rows.
         id: (!number).into(),
         debit_account_id: u128::from(address::owner(number)).into(),
         credit_account_id: OTHER_SIDE.into(),

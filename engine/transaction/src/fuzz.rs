@@ -13,7 +13,7 @@ use crate::sequence::{Across, Chain, IntentCoordinator};
 use crate::votes::{self, BallotBox};
 use crate::{Ask, address};
 
-/// The only account of the first region that the second may debit.
+/// The only account in the first region that the second region may debit.
 pub const ALLOWED: u128 = 7;
 
 const MAP: &str = r#"region = [
@@ -132,7 +132,7 @@ fn resolve(mut bytes: &[u8]) {
         first_group: address::of(2, 0).into(),
         ..OpenTransaction::new_zeroed()
     };
-    // The group lists the transaction by its decider, and then by its home group.
+    // The resolver lists the transaction twice: first with its decider, and then with its home group.
     let mut list = || {
         resolver
             .answered(&[open.as_bytes()])

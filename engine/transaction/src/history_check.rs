@@ -1,14 +1,14 @@
 //! Detects that a remote region has lost data, by querying it for payments that were posted here.
 //!
-//! A group posts only after all groups of the chain have reserved, and groups keep their records
-//! permanently. If a partner does not know such a payment, or has voided it, then the partner or its
-//! decider was restored from a backup or formatted again. The group's ledger stores the payments to
-//! check (`ledger::partners`), and flags those that are missing.
+//! A group posts only after all groups of the chain have reserved, and groups keep their records permanently. A
+//! *partner* is a remote group that took part in a payment. If a partner does not know a posted payment, or has voided
+//! it, then the partner or its decider was restored from a backup or formatted again. The group's ledger stores the
+//! payments to check (`ledger::partners`), and flags those that are missing.
 //!
-//! A restore can come at any time, so a payment that the partner has confirmed may be lost later. A
-//! restore loses the end of the partner's log. Each round therefore queries the partner again for the
-//! *witness*, the confirmed payment that the partner posted last by its own timestamps. While the
-//! witness keeps its timestamp there, the partner still has all confirmed payments.
+//! A restore can come at any time, so a payment that the partner has confirmed may be lost later. A restore loses the
+//! end of the partner's log. Each round therefore queries the partner again for the *witness*, the confirmed payment
+//! that the partner posted last by its own timestamps. As long as the partner reports the same timestamp for the
+//! witness, the partner still has all confirmed payments.
 //!
 //! A partner that has accepted the loss of old rows no longer knows the payments of that time, although
 //! its balances include them. Those payments are not checked.
@@ -23,10 +23,11 @@ use zerocopy::IntoBytes;
 use crate::regions::Regions;
 use crate::{Ask, address};
 
-/// The time by which a group may post a payment later than its partner, judged by their two clocks.
+/// The maximum time by which a group may post a payment later than its partner does, as measured by their two clocks.
 const POST_DELAY_NS: u64 = 10_000_000_000;
 
-/// Returns whether the partner's record of a payment may be among the rows whose loss it has accepted.
+/// Returns whether the partner's record of a payment may be in rows that the partner has lost, in a loss that an
+/// operator has accepted.
 fn may_be_lost_row(payment: &PartnerPayment, answer: &Answer) -> bool {
     let last_loss = answer.first_group.get();
     answer.state.get() == State::Unknown as u32
@@ -130,7 +131,7 @@ impl HistoryCheck {
         // may still void the payment.
         let posted = || all().take_while(|(_, answer)| is(answer, State::Posted));
         if went_back {
-            // The next round checks all payments.
+            // Forget the confirmations, so that the next round checks all payments again.
             self.confirmed.remove(&partner);
         } else if let Some((witness, answer)) = posted().max_by_key(|(_, it)| it.timestamp.get()) {
             let ends = posted().map(|(payment, _)| payment.timestamp.get() + 1);
@@ -165,8 +166,8 @@ mod tests {
         round_after_loss(check, there, 0)
     }
 
-    /// Acts as `round`, with a partner that has accepted the loss of its rows until `last_loss`. The
-    /// payments are a minute apart.
+    /// Acts as `round`, but the partner has accepted the loss of its rows up to the time `last_loss`. The payments are
+    /// a minute apart.
     fn round_after_loss(
         check: &mut HistoryCheck,
         there: [(State, u64); 3],

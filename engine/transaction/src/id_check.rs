@@ -1,4 +1,4 @@
-//! Interprets what the groups know about the events of a write to another group; see [`ledger::id_check`].
+//! Interprets what the other groups know about the events that are written to one group; see [`ledger::id_check`].
 //!
 //! A group validates an event with its own tables. A cluster with a single group would give a different status in three
 //! cases: another group has used the event's id, has one of its accounts, or has its pending transfer. Such a
@@ -28,9 +28,9 @@ pub enum Conflict {
         /// The timestamp of the existing record, if the status is `exists`.
         existing: u64,
     },
-    /// An intent in this group has the event's id.
+    /// An intent (a prepared part of a transaction) in the group with this number has the event's id.
     Rival(u64),
-    /// The event is a post or a void without a ledger, and this group has its pending transfer.
+    /// The event is a post or a void that names no ledger, and the group with this number has its pending transfer.
     PendingIn(u64),
 }
 
@@ -63,8 +63,8 @@ pub fn shared_ids<'a>(
 ) -> BTreeSet<u128> {
     let mut all = Vec::new();
     for (event, group) in events {
-        // An event without a ledger may belong to any group, so its id must not count as being in the same group as
-        // another event's.
+        // An event that names no ledger may belong to any group, so it must never count as being in the same group as
+        // another event.
         let place = |id: u128| match event.ledger == 0 && event.id == id {
             true => !group,
             false => group,
@@ -81,7 +81,7 @@ pub fn shared_ids<'a>(
 }
 
 /// Returns an id's slot in a table whose size is a power of two. The hash needs no secret seed, because a collision
-/// only loses a shortcut.
+/// only makes the filter less effective.
 const fn slot(id: u128, slots: usize) -> usize {
     let folded = id as u64 ^ ((id >> 64) as u64).rotate_left(32);
     (folded.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - slots.trailing_zeros())) as usize
@@ -117,8 +117,10 @@ pub fn thinned(ids: impl Iterator<Item = u128>, count: usize) -> Vec<u128> {
     kept
 }
 
-/// Returns the request that asks a group whether it has used the ids of other groups' events, and whether it has its
-/// own events' `accounts` and `holds`. `ids` is sorted, and pairs each id with its event's group.
+/// Returns a request that asks a group two things: whether it has used the ids of other groups' events, and whether it
+/// has the `accounts` and `holds` (pending transfers) that its own events refer to.
+///
+/// `ids` is sorted, and pairs each id with its event's group.
 #[must_use]
 pub fn ask(group: u64, ids: &[(u128, u64)], accounts: &[u128], holds: &[u128]) -> Ask {
     let foreign = ids
@@ -152,8 +154,8 @@ pub fn suspicious<B: AsRef<[u8]>>(answers: &[B]) -> BTreeSet<u128> {
 pub struct Findings(Vec<Finding>);
 
 impl Findings {
-    /// Takes the findings about the event with this index from the groups' answers. A group whose level lacks the
-    /// operation has an empty answer, and finds nothing.
+    /// Takes the findings about the event with this index from the groups' answers. A group whose format level lacks
+    /// the operation gives an empty answer, which counts as no finding.
     pub fn of<B: AsRef<[u8]>>(answers: &[B], nth: usize) -> Self {
         let finding = |answer: &B| {
             let all = <[Finding]>::ref_from_bytes(answer.as_ref()).unwrap_or_default();
@@ -170,8 +172,10 @@ impl Findings {
         (0..).zip(&self.0).filter(move |(group, _)| *group != own)
     }
 
-    /// Returns the conflict about the id of an event in the group `own`. If that group has used the id itself, its
-    /// answer stands, so a duplicate from an earlier version can still be repeated in its ledger.
+    /// Returns the conflict about the id of an event in the group `own`.
+    ///
+    /// If `own` has used the id itself, its own answer stands. An id that an earlier version let two groups use can
+    /// therefore still be repeated in each of its ledgers.
     #[must_use]
     pub fn about_id(&self, own: u64) -> Option<Conflict> {
         let is_used = |finding: &Finding| ![0, HELD].contains(&finding.id_status.get());
@@ -188,7 +192,7 @@ impl Findings {
         fails.or(rival.map(|(group, _)| Conflict::Rival(group)))
     }
 
-    /// Returns whether a group other than `own` has the account of a change of a credit limit.
+    /// For an event that changes a credit limit, returns whether a group other than `own` has the event's account.
     #[must_use]
     pub fn has_account_elsewhere(&self, own: u64) -> bool {
         self.others(own).any(|(_, one)| one.ledgers[0] != 0)

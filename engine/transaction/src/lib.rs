@@ -16,8 +16,8 @@
 //! - In a chain that spans regions, all groups of the client's region reserve before the remote
 //!   groups do. The decider is either one of those local groups or a decision cluster
 //!   ([`decisions`]).
-//! - A payment to one region may take a *shortcut* ([`routes`]), on which the payee's region
-//!   reports straight to the decision cluster ([`votes`]).
+//! - A payment to one region may take a *shortcut* ([`routes`]), in which the payee's region reports straight to the
+//!   decision cluster ([`votes`]).
 //! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It queries the
 //!   deciding group, which voids the transaction if it is still undecided.
 //! - [`sequence::IntentCoordinator`] gives a request's chains the results that they would have in a

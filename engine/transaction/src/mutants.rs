@@ -61,8 +61,7 @@ pub enum Mutant {
     MissingVoteIsYes,
     /// A payee's region votes for a payment although one of its transfers breaks a rule.
     ObjectionVotesYes,
-    /// The payee votes straight to the deciding group although the payer's region may still
-    /// withdraw the payment.
+    /// The payee votes straight to the deciding group although the payer's region may still withdraw the payment.
     ShortcutUndelegated,
     /// A running node accepts a map of regions that gives a ledger to another region.
     LedgerMayMove,
@@ -70,11 +69,11 @@ pub enum Mutant {
     ChainsKeepSession,
     /// Every request to another region begins at its first peering port.
     FirstPortPreferred,
-    /// A gateway returns a waiting part of a request to the client as unexecuted, although a copy of
-    /// that part may still be executed.
+    /// A gateway tells the client that a waiting part of a request was not executed, although a copy of that part may
+    /// still be executed.
     WithdrawnUnfenced,
-    /// A new account's id is checked against the accounts of other groups, but not against those that
-    /// open transactions have prepared there.
+    /// A new account's id is checked against the existing accounts of other groups, but not against the accounts that
+    /// open transactions have prepared in those groups.
     RacingAccountUnseen,
     /// The HTTP API reports a write with an unknown outcome as one that has changed nothing.
     UnknownOutcomeDenied,

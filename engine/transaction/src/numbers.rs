@@ -5,10 +5,9 @@
 //! |  cluster    | 1 |  hash        | zeros |
 //! ```
 //!
-//! A request that is retried at any gateway must find its own transactions, and no other request
-//! may find them. A counter cannot guarantee that, because a restore winds it back and a new
-//! cluster restarts it. The number is therefore a hash of the client's random id, the request and
-//! the chain's events.
+//! A request that is retried at any gateway must find its own transactions, and no other request may find them. A
+//! counter cannot guarantee that, because a restore winds the counter back and a new cluster starts it again. The
+//! number is therefore a hash of the client's random id, the request and the chain's events.
 //!
 //! The upper 24 bits of the hash depend only on the client and the request. A request's chains are
 //! thus neighbours in a group's sorted list of open transactions, which saves most cache misses.
@@ -23,16 +22,16 @@ use zerocopy::IntoBytes;
 use crate::address;
 use crate::mutants::{Mutant, is_planted};
 
-/// The bit that marks a hashed number. The transactions in data below format level 5 have numbers
-/// from a session counter, which never have it.
+/// The bit that marks a hashed number. Below format level 5, transaction numbers came from a session counter, and those
+/// numbers never have this bit.
 const HASHED: u128 = 1 << 95;
 /// The bits of a number that come from the hash.
 const HASH_BITS: u128 = (HASHED - 1) >> 19 << 19;
 /// The bits of the hash that the first attempts of all chains of one request share.
 const REQUEST_BITS: u128 = HASH_BITS >> 71 << 71;
 
-/// Returns the number of the first attempt of a chain. `request` is the session and its request
-/// number in one word, and `first` is the index of the chain's first event in the request.
+/// Returns the transaction number of a chain's first attempt. `request` packs the session and its request number into
+/// one word. `first` is the index of the chain's first event in the request.
 #[must_use]
 pub fn first<'a>(
     cluster: u64,
@@ -70,9 +69,10 @@ pub(crate) fn next(number: u128, fingerprint: u64) -> u128 {
     )
 }
 
-/// Returns the id for one attempt to book a counter-entry, with which a reconciliation offsets a
-/// transaction's transfer. A ledger uses up the id of a transfer that it refuses, so each attempt needs
-/// its own.
+/// Returns the id for one attempt to book a counter-entry (the transfer with which a reconciliation offsets one of a
+/// transaction's transfers).
+///
+/// A ledger uses up the id of a transfer that it refuses, so each attempt needs its own id.
 pub(crate) fn counter_entry(number: u128, transfer: u128, attempt: u32) -> u128 {
     /// The bits that distinguish a counter-entry's id from the ids of a transaction's own rows. Peering
     /// ports refuse such ids from other regions.
@@ -95,7 +95,7 @@ pub(crate) fn fingerprint<'a>(mut events: impl Iterator<Item = &'a Transfer>) ->
     hash.digest().max(1)
 }
 
-/// Returns the same hash as [`fingerprint`], which is quicker for events that are adjacent in memory.
+/// Returns the same hash as [`fingerprint`], but faster, for events that are adjacent in memory.
 pub(crate) fn fingerprint_of(events: &[Transfer]) -> u64 {
     xxh3_64(events.as_bytes()).max(1)
 }

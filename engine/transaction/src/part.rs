@@ -17,8 +17,8 @@ pub(crate) struct Part {
     /// The indexes of this group's events in the chain. The list is empty for a group that only
     /// records the decision.
     pub(crate) positions: Vec<usize>,
-    /// The indexes of the events in other regions, if this is the chain's first local group, which
-    /// checks them against its rules.
+    /// If this is the chain's first local group, the indexes of the events in other regions. The group checks those
+    /// events against its compliance rules.
     pub(crate) outgoing: Vec<usize>,
     /// True if the group is in a remote region.
     pub(crate) is_remote: bool,
@@ -77,11 +77,10 @@ impl Part {
         self.has_outcome() && !self.answer.is_some_and(|answer| answer.is_deferred())
     }
 
-    /// Returns whether the group's record of the void names no failed event, which means that no
-    /// coordinator requested the void.
+    /// Returns whether the group's record of the void names no failed event. In that case no coordinator requested the
+    /// void.
     pub(crate) fn was_abandoned(&self) -> bool {
-        /// The value that a void's record has in place of the failed event's hash, if no event
-        /// failed.
+        /// If no event failed, a void's record has this value in place of the failed event's hash.
         const NO_CULPRIT: u64 = 1;
         let blames_none = |answer: Answer| answer.first_group <= NO_CULPRIT;
         self.state() == Some(State::Void) && self.answer.is_some_and(blames_none)
@@ -109,9 +108,10 @@ impl Part {
         Some((self.blamed(&answer), status))
     }
 
-    /// Returns the status with which the group refused or voided the chain. A collision of
-    /// transaction numbers becomes a restart. A remote status that clients may not know becomes
-    /// `GIVEN_UP`.
+    /// Returns the status with which the group refused or voided the chain.
+    ///
+    /// A collision of transaction numbers becomes a restart. A status from a remote region that clients might not
+    /// recognize becomes `GIVEN_UP`.
     pub(crate) fn status(&self) -> u32 {
         let status = self.answer.map_or(0, |answer| answer.status.get());
         let is_known = CreateTransferStatus::from_number(status).is_some() && status < OURS;

@@ -10,7 +10,7 @@
 //! - It books nothing for a payment that an operator has settled by hand.
 //! - It keeps no state of its own, and every write is idempotent. It may be interrupted, repeated,
 //!   or run twice at once, also while payments flow.
-//! - It holds one page of payments and the cases that it reports, however long the period is.
+//! - It keeps only one page of payments and the reported cases in memory, however long the checked period is.
 //! - Before it runs, every node's map of regions must say which clusters were replaced, because
 //!   otherwise a surviving node of an old cluster could still post. The caller checks that.
 
@@ -42,8 +42,10 @@ pub struct Options {
     pub since: u64,
     /// True to report what would be done, and change nothing.
     pub is_dry_run: bool,
-    /// The time before which a region has accepted the loss of old rows, or 0. The earlier posts are
-    /// not checked, because a part that lies in lost rows would look like one that a restore has removed.
+    /// If a region has accepted the loss of its rows before some time, this is that time, and otherwise 0.
+    ///
+    /// Earlier posts are not checked, because a part in the lost rows would look like a part that a restore has
+    /// removed.
     pub lost_before: u64,
 }
 

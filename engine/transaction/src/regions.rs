@@ -1,5 +1,5 @@
-//! The region map, which lists each cluster's ledgers and addresses and the rights of other regions
-//! there.
+//! The region map, which lists each cluster's ledgers and addresses, and the rights that other regions have in that
+//! cluster.
 //!
 //! ```toml
 //! patience = "10s"                       # an unfinished payment is cancelled after this time
@@ -85,8 +85,8 @@ pub struct Region {
 pub struct Recovery {
     /// The numbers of the clusters from which the region's cluster was restored.
     pub succeeds: Vec<u64>,
-    /// The accounts that record debts with another region besides those in `accounts_of`, keyed by
-    /// that region's name. Nodes ignore them.
+    /// Further accounts that record debts with another region, besides the accounts in `accounts_of`. The key is that
+    /// region's name. Nodes ignore this setting.
     pub settlement: BTreeMap<String, Vec<u128>>,
     /// The suspense accounts, one for each ledger with settlement accounts. Nodes ignore them.
     pub suspense: Vec<u128>,
@@ -156,7 +156,8 @@ impl Regions {
         }
     }
 
-    /// Returns this map without the ledgers of all regions but that of the cluster `own`, which then keeps them local.
+    /// Returns a copy of this map in which only the region of the cluster `own` has ledgers. That cluster then treats
+    /// all other ledgers as local.
     #[must_use]
     pub fn without_remote_ledgers(&self, own: u64) -> Self {
         let mut map = self.clone();
@@ -267,8 +268,8 @@ impl Regions {
         text
     }
 
-    /// Returns a description, the first line and a hash for the settings and for each region.
-    /// Comparing them shows where two maps differ.
+    /// Returns a description, the first line and a hash for each part of the map: the global settings, and each region.
+    /// Comparing these parts shows where two maps differ.
     pub fn parts(&self) -> impl Iterator<Item = (String, usize, u32)> {
         let part = |what, line, text: String| (what, line, xxh3_64(text.as_bytes()) as u32);
         let regions = (self.all.iter().zip(&self.lines)).map(move |(one, line)| {
@@ -285,8 +286,8 @@ impl Regions {
         std::iter::once(settings).chain(regions).chain(sites)
     }
 
-    /// Returns a hash of the map's content, which ignores comments, the order of keys, and the
-    /// keys that nodes do not use.
+    /// Returns a hash of the map's content. The hash ignores comments, the order of keys, and the keys that nodes do
+    /// not use.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3::new();

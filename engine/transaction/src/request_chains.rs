@@ -17,7 +17,7 @@ use crate::id_check::{mentions, shared_ids};
 use crate::sequence::Across;
 use crate::{address, numbers};
 
-/// The smallest number of chains for which it pays to first try them all as one transaction.
+/// The smallest number of chains for which a combined attempt is worth trying.
 pub const COMBINED_CHAINS_MIN: usize = 8;
 
 /// The events of a request.
@@ -30,8 +30,7 @@ pub struct RequestEvents {
     /// The group of each event under each later version of the ledger directory that moves one of the
     /// events. A *routing* is a position among these lists, where 0 means `groups`.
     pub later_groups: Vec<Vec<u64>>,
-    /// The routing with which each chain's first attempt begins. It is the one that the last combined
-    /// attempt used.
+    /// The routing with which each chain's first attempt begins. It is the routing that the last combined attempt used.
     pub routing: usize,
     /// The cluster, the client and the request, as [`numbers::first`] takes them.
     pub origin: (u64, u128, u64),
@@ -53,7 +52,8 @@ pub struct ChainSpan {
 }
 
 impl ChainSpan {
-    /// Returns the plain number of one of the chain's groups, unless it is in another region.
+    /// Returns the number (without the cluster) of one of the chain's groups, or `None` if the group is in another
+    /// region.
     fn local(&self, group: u64) -> Option<u64> {
         let home = self.across.map_or(0, |across| across.home);
         (address::cluster(group) == home).then_some(address::group(group))
@@ -78,8 +78,8 @@ impl ChainSpan {
 }
 
 impl RequestEvents {
-    /// Returns the ids that these chains use in several local groups, under any version of the directory. Within one
-    /// chain, it moves the events with such an id to the same group.
+    /// Returns the ids that these chains use in several local groups, under any version of the directory. If events of
+    /// one chain share such an id, this also moves them to the same group.
     pub(crate) fn disentangle(&mut self, chains: &[ChainSpan]) -> BTreeSet<u128> {
         let (events, mut all) = (&self.events, BTreeSet::new());
         let are_accounts = chains.first().is_some_and(|chain| chain.has_accounts);
@@ -107,7 +107,7 @@ impl RequestEvents {
     #[inline]
     fn intent_state(&self, chain: &ChainSpan) -> IntentState {
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
-        // Accounts have this flag at the same offset.
+        // Accounts have the flag `linked` at the same offset as transfers.
         let is_linked = |last: &Transfer| last.flags().has(TransferFlags::LINKED);
         IntentState {
             flags: flag(chain.has_accounts, Context::ACCOUNTS)
@@ -167,8 +167,8 @@ impl RequestEvents {
         chains.iter().map(attempt).collect()
     }
 
-    /// Returns the transaction that has the events of all chains, if they allow one. A payment between
-    /// regions stays a transaction of its own, because a reconciliation repairs each one separately.
+    /// Returns one transaction with the events of all chains, if the chains can be combined. A payment between regions
+    /// is never combined, because a reconciliation repairs each such payment separately.
     pub(crate) fn combined_attempt(&self, chains: &[ChainSpan]) -> Option<CommitAttempt> {
         let first = chains
             .first()

@@ -9,14 +9,14 @@
 //! A transaction that spans regions has a longer timeout. Only the region that began it, or its
 //! decision cluster, knows the outcome. The reservation stays until one of them answers.
 //!
-//! The resolver queries both the decision cluster and the transaction's *home group*, its first group in
-//! the client's region. The home group knows if the transaction was withdrawn before it reached the
-//! decider, and knows about a post that the decider has lost in a restore. A reservation that is open in
-//! data below format level 5 names no home group, and ends as its decider says.
+//! The resolver queries both the decision cluster and the transaction's *home group*, its first group in the client's
+//! region. The home group knows whether the transaction was withdrawn before it reached the decider. It also knows
+//! about a post that the decider has lost in a restore. A reservation that was made below format level 5 names no home
+//! group, and ends as its decider says.
 //!
-//! A *successor*, which is a cluster restored from another's backup, may have lost a decision to post.
-//! The resolver therefore follows an outcome that the successor has recorded, but never requests a void
-//! from it, and otherwise leaves the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
+//! A *successor*, which is a cluster restored from another's backup, may have lost a decision to post. The resolver
+//! therefore follows an outcome that the successor has recorded, but never asks the successor to void. Without a
+//! recorded outcome, it leaves the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,8 @@ pub struct Resolver {
     next: u128,
     filter: OpenFilter,
     successors: Successors,
-    /// The group's time, if the requests to other clusters state the ages of their transactions.
+    /// The group's current time, from which the ages of transactions are computed. It is set only if the requests to
+    /// other clusters state those ages.
     ages_at: Option<u64>,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
@@ -113,7 +114,8 @@ impl Resolver {
         (resolver, request)
     }
 
-    /// Makes the round send its requests for a cluster to that cluster's successor in this map.
+    /// Makes the round use successors: if this map says that a cluster was replaced after a restore, requests for that
+    /// cluster go to its successor.
     #[must_use]
     pub fn with_map(mut self, map: &Regions) -> Self {
         self.successors = Successors::of(map);
@@ -339,18 +341,18 @@ fn follow(open: &OpenTransaction, end: &Answer, is_local: bool) -> Option<Resolv
             ..resolve(open, None).with_fingerprint(end.first_group.get())
         }),
         State::Void => Some(resolve(open, Some(reason)).with_fingerprint(end.first_group.get())),
-        // The decider's event index counts only its own events, so it is meaningless here. The
-        // coordinator gets it from the decider.
+        // The decider's index of the failed event counts only the decider's own events, so it is meaningless in this
+        // group. The coordinator gets the index from the decider.
         State::Refused => Some(resolve(open, Some((ELSEWHERE, reason.1)))),
-        // A region reserves its own part before it contacts other regions, so "unknown" means that
-        // it has lost the transaction.
+        // A region reserves its own part before it contacts other regions, so "unknown" means that the region has lost
+        // the transaction.
         State::Unknown if is_across => Some(resolve(open, Some((0, EXPIRED)))),
         State::Unknown | State::Reserved | State::Busy => None,
     }
 }
 
-/// Builds the request that posts a transaction, or that voids it if `broken` gives a failed event
-/// and its status.
+/// Builds the request that posts a transaction. If `broken` gives a failed event and its status, the request voids the
+/// transaction instead.
 fn resolve(open: &OpenTransaction, broken: Option<(u32, u32)>) -> Resolve {
     let (event, status) = broken.unwrap_or_default();
     Resolve {
@@ -362,7 +364,7 @@ fn resolve(open: &OpenTransaction, broken: Option<(u32, u32)>) -> Resolve {
     }
 }
 
-/// Returns a request with this action, whose reason is that the transaction was abandoned.
+/// Returns a resolve request with this action. The request gives as its reason that the transaction was abandoned.
 fn expire(open: &OpenTransaction, action: u32) -> Resolve {
     Resolve {
         posts: action.into(),

@@ -53,8 +53,7 @@ impl Round {
         self.in_flight[index].push((chain, sub_request.part));
     }
 
-    /// Advances the chains by the answers to the round's requests, and returns their indexes in
-    /// ascending order.
+    /// Passes the answers of this round to their chains, and returns the indexes of those chains in ascending order.
     pub(crate) fn answered<B: AsRef<[u8]>>(
         &mut self,
         chains: &mut [CommitAttempt],
@@ -66,9 +65,8 @@ impl Round {
         let mut wait = Backoff::No;
         for (answer, senders) in answers.iter().zip(&self.in_flight) {
             let Some(answers) = crate::answers(answer.as_ref(), senders.len()) else {
-                // A malformed answer from a remote region is treated as no answer, so that the
-                // region cannot end a client's session. A local group below level 7 has no
-                // answer to an announcement.
+                // A malformed answer from a remote region is treated as no answer, so that the region cannot end a
+                // client's session. A local group below level 7 gives no answer to a request that only locks ids.
                 for &(chain, part) in senders {
                     if chains[chain].is_remote(part) {
                         chains[chain].timed_out(part, &mut self.deciders);
@@ -113,7 +111,7 @@ fn fits(sub_request: &SubRequest, request: &Ask) -> bool {
     request.body.len() + sub_request.bytes.len() <= BODY_BYTES_MAX
 }
 
-/// Returns whether a sub-request would need a second batch for its group. Two batches may be
+/// Returns whether a sub-request would need a second batch for its group. That matters because two batches may be
 /// executed in either order.
 pub(crate) fn overflows(sub_request: &SubRequest, requests: &[Ask]) -> bool {
     requests

@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-/// The time that a route must save to replace one that is simpler, or that comes earlier in the
-/// region's order. Noise in the measurements then changes no route.
+/// A route must save at least this much time to replace a simpler route, or a route whose decider the region prefers.
+/// Noise in the measurements therefore changes no route.
 const GAIN_NS: u64 = 10_000_000;
 
 /// The route of the payments to each region, by the lower 32 bits of its cluster's number.
@@ -28,13 +28,13 @@ pub struct Route {
     pub is_shortcut: bool,
 }
 
-/// The measured times of another cluster, as seen from the payer's region, in nanoseconds.
+/// The measured latencies of another cluster, as seen from the payer's region, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Visit {
     /// The round trip to its peering port.
     pub round_trip_ns: u64,
-    /// The time that it takes for a commit.
+    /// The time that the cluster takes for a commit.
     pub commit_ns: u64,
 }
 
@@ -63,8 +63,8 @@ impl Route {
         }
     }
 
-    /// Returns the fastest route to a payee. Each of the `deciders`, in the region's order, comes with
-    /// its address and with the round trip between it and the payee.
+    /// Returns the fastest route to a payee. `deciders` lists the decision clusters in the region's order of
+    /// preference. Each comes with its address and with its round-trip time to the payee.
     pub fn fastest(
         payee: Visit,
         deciders: impl Iterator<Item = (u64, Visit, u64)>,

@@ -1,13 +1,13 @@
-//! The coordinator, which gives a request's chains the results that they would
-//! have if one group executed them in order. An *intent* is a group's prepared part of a transaction.
+//! The coordinator, which gives a request's chains the results that they would have if one group executed them in
+//! order. An *intent* is a group's prepared part of a transaction.
 //!
-//! 1. **Combined attempt.** All events first run as one transaction, as if they were a single chain. If
-//!    none fails, that takes three round trips, however the chains depend on each other.
+//! 1. **Combined attempt.** All events first run as one transaction, as if they were a single chain. If none fails,
+//!    that takes three round trips, no matter how the chains depend on each other.
 //! 2. **Splitting.** A large request is split if an event fails. The chains
 //!    before the failed chain get one combined attempt, and those after it get another.
-//! 3. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
-//!    order of the request, and stops at the first one whose result depends on an open intent. The
-//!    chains before that one are decided together, and the others are then sent again.
+//! 3. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the order of the
+//!    request, and stops at the first part whose result depends on an open intent. The chains before that part's chain
+//!    are decided together, and the others are then sent again.
 //!
 //! - The coordinator works in rounds. All chains of a round are at the same step of the commit protocol, and each group
 //!   gets one message per round. A group therefore stores its rows in the order of the client's request.
@@ -37,8 +37,8 @@ use crate::routes::Routes;
 use crate::successors::Successors;
 use crate::{Ask, Garbled, address};
 
-/// The smallest number of events for which splitting a request pays for its extra round trips. All coordinators of a
-/// request must agree on it, so it does not depend on the build.
+/// The smallest number of events for which splitting a request is worth the extra round trips. All coordinators of a
+/// request must agree on this number, so it does not depend on the build.
 const SPLIT_EVENTS_MIN: usize = 256;
 /// The number of times that a request may be split. Each split sends the rest of the request again.
 const SPLITS_MAX: usize = 3;
@@ -47,8 +47,8 @@ const WINDOW_MIN: usize = 8;
 /// The number of rounds for which a chain waits for another request before the later chains release
 /// their intents. The other request usually ends within that many rounds.
 const STALLS_MAX: u32 = 2;
-/// The interval in nanoseconds at which a long request renews its intents, which a resolver would
-/// otherwise take for abandoned.
+/// The interval in nanoseconds at which a long request renews its intents. A resolver would otherwise treat them as
+/// abandoned.
 const RENEWAL_NS: u64 = PATIENCE_NS / 3;
 
 #[cfg(feature = "testing")]
@@ -56,8 +56,8 @@ thread_local! {
     static SPLITS_SMALL_REQUESTS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// Sets whether this thread's coordinators split even small requests. It is for tests that run all
-/// coordinators on one thread, and whose requests would otherwise never be split.
+/// Sets whether this thread's coordinators split even small requests. This is for tests, whose requests would otherwise
+/// be too small to be split. Such a test must run all coordinators on one thread.
 #[cfg(feature = "testing")]
 pub fn split_small_requests(is_on: bool) {
     SPLITS_SMALL_REQUESTS.set(is_on);
@@ -94,7 +94,7 @@ pub struct Across {
     pub decider: Option<u64>,
 }
 
-/// A chain of a request, with what a group must know about its events.
+/// A chain of a request, together with the facts that a group needs to execute the chain's events.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Member {
@@ -153,8 +153,8 @@ pub struct IntentCoordinator {
     is_alone: bool,
     /// The number of times that the request was split.
     splits: usize,
-    /// The runs of chains that follow `members`, last run first. Each is executed like a request of
-    /// its own.
+    /// The runs (consecutive ranges) of chains that follow `members`, last run first. Each run is executed like a
+    /// separate request.
     postponed: Vec<Vec<ChainSpan>>,
     /// The chains before `members`, and the results of their events.
     earlier: Vec<ChainSpan>,
@@ -164,9 +164,10 @@ pub struct IntentCoordinator {
 }
 
 impl IntentCoordinator {
-    /// Creates a coordinator for these chains, which have no more events than a request may have.
-    /// `after` is the latest timestamp that the client has seen, or 0. If a decision cluster does
-    /// not respond, a chain fails over to the next one in `deciders`.
+    /// Creates a coordinator for these chains.
+    ///
+    /// Together they must not exceed a request's limit of events. `after` is the latest timestamp that the client has
+    /// seen, or 0. If a decision cluster does not respond, a chain fails over to the next one in `deciders`.
     ///
     /// # Panics
     /// Panics if a chain has no event in the local region. The last event of a chain that is not
@@ -250,8 +251,8 @@ impl IntentCoordinator {
         }
     }
 
-    /// Lets the deciding group of a combined attempt vote last and post at once, and lets a failed event
-    /// split the request, which has been split this many times before.
+    /// Enables two optimizations of a combined attempt: the deciding group votes last and posts at once, and a failed
+    /// event splits the request. `splits` is the number of earlier splits of the request.
     fn after_splits(mut self, splits: usize) -> Self {
         self.splits = splits;
         self.note_shared();
@@ -267,9 +268,10 @@ impl IntentCoordinator {
         self
     }
 
-    /// Uses the payee's entry in `routes` to choose the deciding group and the path, if all chains
-    /// pay the same remote group and no other. Only then does one group see all remote parts, and
-    /// keep their order without the coordinator.
+    /// Uses the payee's entry in `routes` to choose the deciding group and the path. This applies only if all chains
+    /// pay the same remote group and no other remote group.
+    ///
+    /// Only then does one group see all remote parts, so that it can keep their order without the coordinator.
     ///
     /// The caller must send the [notifications](Self::take_news) of a round before its requests.
     #[must_use]
@@ -289,8 +291,8 @@ impl IntentCoordinator {
     /// Makes the chains that have not reserved yet use the successors of restored decision clusters.
     /// Call it before each round.
     ///
-    /// A chain may wait for a transaction that only a reconciliation ends. If it then named the old
-    /// cluster, it would stay open until another reconciliation.
+    /// A chain may wait for a transaction that only a reconciliation ends. If the chain then named the old cluster as
+    /// its decider, it would stay open until another reconciliation.
     pub fn follow_successors(&mut self, map: &Regions) {
         self.round.successors = Successors::of(map);
         for decider in &mut self.round.deciders {
@@ -330,9 +332,8 @@ impl IntentCoordinator {
             if chain.step() == step {
                 chain.begin(&self.round.deciders, self.takes_shortcut);
                 chain.replace_decider(&self.round.successors);
-                // Chains that are releasing their intents are treated in every group as waiting for an
-                // earlier chain. Another coordinator may have decided them, and they must not be posted
-                // out of order.
+                // Chains that are releasing their intents are treated in every group as waiting for an earlier chain.
+                // Another coordinator may have decided them, and they must not be posted out of order.
                 let yields = !self.yielding.is_empty();
                 let is_behind = |group| yields || behind.contains(&in_full(group));
                 sub_requests = chain.sub_requests(self.round.after, is_behind);
@@ -346,8 +347,8 @@ impl IntentCoordinator {
                 CommitStep::Reserve | CommitStep::Delegate | CommitStep::ReserveRemote => {
                     sub_requests.iter().map(|one| one.group).collect()
                 }
-                // Later chains wait in every group where this one is unfinished. The exception is a
-                // deciding group that is sent its decision, since that ends its part in this round.
+                // Later chains wait in every group where this chain is unfinished. A deciding group that is sent its
+                // decision is an exception, because its part ends in this round.
                 _ => (chain.unfinished_groups())
                     .filter(|(part, _)| step != CommitStep::Decide || !has_request(*part))
                     .map(|(_, group)| in_full(group))
@@ -399,7 +400,7 @@ impl IntentCoordinator {
         let window = self.window.min(self.contention.window(self.first));
         for at in (self.first..self.chains.len()).take(window) {
             let chain = &mut self.chains[at];
-            // A chain must not reach a ledger's new group before an earlier one that still goes to the old group.
+            // A chain must not reach a ledger's new group before an earlier chain that is still sent to the old group.
             if chain.is_blocked() || chain.is_unrouted() || chain.routing() > outdated_routing {
                 break;
             }
@@ -465,8 +466,7 @@ impl IntentCoordinator {
         self.round.pause_ns = self.round.pause_ns.max(self.chains[at].backoff_ns());
         self.chains[at] = next;
         self.route(at);
-        // Stop the payee's direct votes, which could post a later chain before this one's next
-        // attempt.
+        // Stop the payee's direct votes, which could post a later chain before the next attempt of this chain.
         self.leave_shortcut();
         true
     }
@@ -533,7 +533,7 @@ impl IntentCoordinator {
         let chains = &self.chains;
         (self.yielding).retain(|at| !chains[*at].is_done() && !chains[*at].is_decided());
         ended.retain(|at| self.end(*at));
-        // A later chain's intent could make a new attempt wait, and must not be posted before it.
+        // A later chain's intent could block a new attempt, and must not be posted before that attempt.
         if let Some(restarted) = ended.first().filter(|_| self.yielding.is_empty()) {
             self.yield_from(restarted + 1);
         }
@@ -578,7 +578,8 @@ impl IntentCoordinator {
         }
     }
 
-    /// Returns whether [`Self::asks`] has returned no request only because a ledger has moved to an unknown group.
+    /// Returns whether [`Self::asks`] returned no request only because a ledger has moved and its new group is not
+    /// known yet.
     #[must_use]
     pub fn is_unrouted(&self) -> bool {
         self.chains
@@ -609,8 +610,8 @@ impl IntentCoordinator {
         }
     }
 
-    /// Postpones all chains as three runs: the chain that has the event with the index `failed`, the
-    /// chains before it and the chains after it.
+    /// Splits the chains into three runs, and postpones all three: the chains before the failed chain, the failed
+    /// chain, and the chains after it. `failed` is the index of the failed event.
     fn split(&mut self, failed: usize) {
         let after = self.members.split_off(self.chains_up_to(failed));
         let culprit = Vec::from_iter(self.members.pop());
@@ -642,9 +643,10 @@ impl IntentCoordinator {
         (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
     }
 
-    /// Gives up running all chains as one transaction if one of their accounts exists. The chains
-    /// after the last existing account are tried together later, because a resumed bulk load would
-    /// otherwise create them one at a time. Returns false if all ids are new.
+    /// Abandons the combined attempt if one of the accounts to be created already exists.
+    ///
+    /// The chains after the last existing account are tried together later, because a resumed bulk load would otherwise
+    /// create them one at a time. Returns false if all ids are new.
     fn postpone_new_accounts<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> bool {
         let last_in = |states: &B| {
             states
@@ -676,8 +678,8 @@ impl IntentCoordinator {
         self.round.pause_ns + self.contention.pause_ns
     }
 
-    /// Returns the latest timestamp that the client or an answer from the local region has
-    /// reported.
+    /// Returns the latest timestamp that the client has reported, or that an answer from the local region has
+    /// contained.
     #[must_use]
     pub const fn after(&self) -> u64 {
         self.round.after

@@ -1,4 +1,4 @@
-//! The clusters that were restored from the backups of others, and now answer in their place.
+//! The *successors*: clusters that were restored from another cluster's backup, and now answer in that cluster's place.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ impl Successors {
         Self(successions.map(|(old, new)| (old as u32, new)).collect())
     }
 
-    /// Returns the group that has replaced this one, if its cluster has a successor.
+    /// Returns the group that has replaced the given group, if the given group's cluster has a successor.
     pub(crate) fn get(&self, group: u64) -> Option<u64> {
         let cluster = self.0.get(&address::cluster(group))?;
         Some(address::of(*cluster, address::group(group)))

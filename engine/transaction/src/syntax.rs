@@ -1,5 +1,5 @@
-//! The syntax that the map of regions shares with flags and settings files: durations, and the
-//! mistakes that an editor hides.
+//! The syntax that the map of regions shares with flags and settings files: durations, and mistakes that are hard to
+//! see in an editor, such as curly quotes.
 //!
 //! It is in this crate because no lower crate depends on `jiff`.
 

@@ -1,13 +1,11 @@
-//! Copies each version of the compliance rules from group 0, which has accepted it, to the other
-//! groups.
+//! Copies each version of the compliance rules to the other groups, after group 0 has accepted that version.
 //!
 //! Every node's resolver does this, and all steps are idempotent. A group checks the signatures itself,
 //! and accepts the versions one by one, because each is signed by the approvers that the previous
 //! version names.
 //!
-//! A group's time is first advanced past the time at which group 0 accepted the version. If the
-//! group's clock is slow, a restore to an earlier time could otherwise leave it with a version that
-//! group 0 lacks.
+//! A group's time is first advanced past the time at which group 0 accepted the version. If the group's clock is slow,
+//! a restore to an earlier time could otherwise leave the group with a version that group 0 lacks.
 
 use ledger::instruction::operation::{ADOPT_RULES, CLOSE_TIME, GET_RULES};
 use ledger::regime::RulesState;
@@ -46,7 +44,7 @@ pub struct VersionCarrier {
 /// The version that was fetched last.
 #[derive(Debug)]
 struct Fetched {
-    /// The number of the version that it follows.
+    /// The number of the version that precedes this one.
     after: u64,
     accepted_at: u64,
     encoded: Vec<u8>,
@@ -61,7 +59,7 @@ fn get_rules(group: u64, version: u64) -> Ask {
     }
 }
 
-/// Returns the encoded version in a reply to `get_rules`, after the time at which the group accepted it.
+/// Parses a reply to `get_rules`. Returns the time at which the group accepted the version, and the encoded version.
 #[must_use]
 pub fn version_in(reply: &[u8]) -> Option<(u64, Vec<u8>)> {
     let record = Record::take(&mut reply.get(size_of::<RulesState>()..)?)?;
@@ -125,8 +123,7 @@ impl VersionCarrier {
                 let body = self.fetched.as_ref().ok_or(Garbled)?.encoded.clone();
                 return Ok(Some(self.request(ADOPT_RULES, body)));
             }
-            // Ignore the answer and query the group's version, since another node may have been
-            // faster.
+            // Ignore the answer and query the group's version, since another node may have delivered the version first.
             VersionStep::Adopt => {}
         }
         if matches!(self.step, VersionStep::Newest) {

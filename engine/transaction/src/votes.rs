@@ -1,11 +1,11 @@
 //! The votes that a payee's region sends straight to the decision cluster, on the
 //! [shortcut](crate::routes).
 //!
-//! 1. The coordinator requests that the payee's region reserve and vote. At the same time it requests
-//!    that the decision cluster reserve, and decide when the vote has come.
+//! 1. The coordinator asks the payee's region to reserve and to vote. At the same time, it asks the decision cluster to
+//!    reserve, and to decide once the vote has arrived.
 //! 2. The payee's peering port turns its group's answer into a vote ([`cast`]).
-//! 3. The decision cluster's port holds the coordinator's request until then ([`BallotBox`]), and
-//!    passes it on as an ordinary post or void.
+//! 3. The decision cluster's port holds the coordinator's request until the vote arrives ([`BallotBox`]), and then
+//!    passes the request on as an ordinary post or void.
 //!
 //! A vote only gives the port the information that the payee's answer would have given the coordinator.
 //! No group knows of votes, and nothing about them is durable. Without a vote the attempt is voided,
@@ -26,14 +26,14 @@ use crate::{Ask, address};
 
 /// The flag of a reservation's context that requests a vote from the payee's peering port.
 pub(crate) const REQUESTS_VOTE: u16 = 1 << 15;
-/// The flags of a `Resolve` that is a vote, and of one that waits for a vote. Both have the voting
-/// group in `after`, which peering ports otherwise ignore.
+/// `IS_VOTE` marks a `Resolve` that is a vote. The next flag marks a `Resolve` that waits for a vote. Both kinds carry
+/// the voting group in the field `after`, which peering ports otherwise ignore.
 const IS_VOTE: u8 = 1 << 6;
 const AWAITS_VOTE: u8 = 1 << 7;
 
 /// The time for which a request waits for its votes, and for which a vote is kept.
 const WAIT_NS: u64 = 1_000_000_000;
-/// The number of votes that are kept for one region. Beyond it, its oldest ones are dropped.
+/// The maximum number of votes that are kept for one region. Beyond that number, the region's oldest votes are dropped.
 const VOTES_MAX: usize = 1 << 16;
 
 /// The statuses in a vote. `YES` posts the payment and `OBJECTS` fails it. Any other status means that
@@ -81,8 +81,8 @@ fn subject(message: &Resolve) -> Subject {
     Subject::new(message.number.get(), fingerprint, message.after.get())
 }
 
-/// Returns the coordinator's request to decide by a vote. It has the form of a void, which is the
-/// decision if no vote arrives.
+/// Returns the coordinator's request to decide by the payee's vote. The request has the form of a void, because a void
+/// is the decision if no vote arrives.
 pub(crate) fn awaiting(number: u128, fingerprint: u64, voter: u64) -> Resolve {
     let subject = Subject::new(number, fingerprint, voter);
     message(subject, 0, RESTARTED, AWAITS_VOTE)
@@ -100,8 +100,8 @@ pub fn awaits_votes(operation: u8, body: &[u8]) -> bool {
     flagged(operation, body, AWAITS_VOTE).is_some()
 }
 
-/// Returns the votes that a request to the group `voter` calls for, given the port's reply to it. They
-/// go to every peering port of the deciders, and get no answer.
+/// Returns the votes to send for a request to the group `voter`, given the peering port's reply to that request. The
+/// votes go to every peering port of the deciders, and get no answer.
 #[must_use]
 pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
     let requested = (operation == operation::RESERVE).then(|| reserves(body));
@@ -126,8 +126,8 @@ pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
 
 fn status_of(head: &Reserve, answer: &Answer) -> u32 {
     match (State::from_number(answer.state.get()), answer.status.get()) {
-        // The group obeys only the deciding group that it has recorded. Another coordinator may
-        // have named a different one, and the vote must then not be yes.
+        // The group obeys only the deciding group that it has recorded. If another coordinator has made it record a
+        // different decider, the vote must not be yes.
         (Some(State::Reserved), _) if answer.first_group != head.first_group => UNDECIDED,
         (Some(State::Reserved), _) if is_planted(Mutant::ObjectionVotesYes) => YES,
         (Some(State::Reserved), 0) => YES,
@@ -154,8 +154,10 @@ struct Held<T> {
     settled: usize,
 }
 
-/// The votes that a decision cluster's port has received, and the requests that wait for votes. `T`
-/// identifies a request for the caller, which must limit their number. Times are in nanoseconds.
+/// The votes that a decision cluster's port has received, and the requests that wait for votes.
+///
+/// `T` identifies a request for the caller. The caller must limit the number of waiting requests. Times are in
+/// nanoseconds.
 pub struct BallotBox<T> {
     voters: BTreeMap<u32, Voter>,
     held: VecDeque<Held<T>>,
@@ -218,8 +220,8 @@ impl<T> BallotBox<T> {
         self.held.front().map(|held| held.until)
     }
 
-    /// Returns the requests that wait no longer, each with its body of posts and voids. Like any other
-    /// body, it must still pass the [peering policy](crate::border).
+    /// Returns the requests that have finished waiting, each with its body of posts and voids. Like any other body,
+    /// that body must still pass the [peering policy](crate::border).
     pub fn release(&mut self, now: u64) -> Vec<(T, Vec<u8>)> {
         self.voters.values_mut().for_each(|voter| voter.forget(now));
         let mut released = Vec::new();

@@ -1,4 +1,4 @@
-//! The bank of all tests: real ledgers in memory, to which requests are delivered one at a time.
+//! The bank that all tests use: real ledgers in memory, to which requests are delivered one at a time.
 
 use std::ops::{Deref, DerefMut, Range};
 
@@ -34,7 +34,7 @@ pub(crate) struct Bank<S> {
     pub(crate) random: ChaCha8Rng,
     /// The nanoseconds that a request takes.
     pub(crate) request_ns: Range<u64>,
-    /// The nanoseconds by which each group's clock is ahead of the one before.
+    /// The nanoseconds by which each group's clock is ahead of the previous group's clock.
     pub(crate) skew_ns: u64,
     lanes: u64,
     scenario: S,
@@ -196,7 +196,7 @@ pub(crate) fn transfer_statuses(results: &[CreateResult]) -> Vec<CreateTransferS
     Vec::from_iter(results.iter().filter_map(CreateResult::transfer_status))
 }
 
-/// Returns the seeds of a randomized test, which are `usual` times `QUORATE_SEEDS_FACTOR`.
+/// Returns the seeds of a randomized test. Their number is `usual` times `QUORATE_SEEDS_FACTOR`.
 pub(crate) fn seeds(usual: u64) -> Range<u64> {
     let factor = std::env::var("QUORATE_SEEDS_FACTOR").ok();
     0..usual * factor.map_or(1, |factor| factor.parse().expect("a number"))

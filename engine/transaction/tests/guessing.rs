@@ -1,5 +1,5 @@
-//! Tests that a third region cannot disturb a payment even if it can guess the transaction's number, as it
-//! can for the transactions that are open in old data.
+//! Tests that a third region cannot disturb a payment even if it guesses the transaction's number. Numbers from before
+//! format level 5 can be guessed.
 //!
 //! Region 1 pays region 2, a decision cluster decides, and region 3 interferes.
 

@@ -1,11 +1,11 @@
-//! An exhaustive breadth-first search of a small model of the two-phase commit from format level 5 on.
-//! An *intent* is a group's prepared part, and the *home group* is the payment's first group in the
-//! client's region.
+//! An exhaustive breadth-first search of a small model of the two-phase commit that format level 5 introduced.
 //!
-//! The model has a home group, one more local group, a remote payee, two decision clusters, up to two
-//! coordinators of one request, all resolvers, a restore and a reconciliation. Requests interleave
-//! freely, answers may be lost, and a request to reserve may arrive after its sender has given up. A
-//! coordinator that crashes is one that takes no further step.
+//! An *intent* is a group's prepared part, and the *home group* is the payment's first group in the client's region.
+//!
+//! The model has a home group, one more local group, a remote payee, two decision clusters, up to two coordinators of
+//! one request, all resolvers, a restore and a reconciliation. Requests interleave freely, answers may be lost, and a
+//! request to reserve may arrive after its sender has given up. A crash is modelled as a coordinator that takes no
+//! further step.
 
 mod system;
 

@@ -1,5 +1,5 @@
-//! Tests that resolvers end the transactions that are open in data below format level 5. There a group's
-//! prepared part is a reservation, which is a pending transfer.
+//! Tests that resolvers end the transactions that were opened below format level 5. At those levels, a group prepares
+//! its part as a pending transfer, which is called a reservation.
 
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{Reserve, Resolve, number};
@@ -8,8 +8,8 @@ use zerocopy::IntoBytes;
 
 use crate::world::{Site, World, transfer};
 
-/// Returns whether each group has its transfer after the level has risen and the resolvers have run. The
-/// first `reserved` groups have reserved, and the first of all decides.
+/// Returns whether each group has its transfer after the format level has been raised and the resolvers have run. The
+/// first `reserved` groups have reserved, and the first group is the decider.
 fn ends(mut world: World, sites: [Site; 2], reserved: usize, is_posted: bool) -> [bool; 2] {
     let number = number(1, 1, 1, 0).into();
     let head = Reserve {

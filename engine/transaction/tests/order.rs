@@ -1,4 +1,4 @@
-//! Tests that a resolver orders a post after its decision, as a restore needs.
+//! Tests that a resolver gives a post a later timestamp than its decision. A restore relies on that order.
 
 use ledger::transaction::{Answer, OpenTransaction, Resolve, State};
 use transaction::address;

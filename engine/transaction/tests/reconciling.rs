@@ -107,7 +107,7 @@ impl Traffic {
         payments.map(|(_, payment)| payment.clone()).collect()
     }
 
-    /// Runs a reconciliation during which one cluster is down, from the start or from some request on.
+    /// Runs a reconciliation during which one cluster is down, either from the start or after some number of requests.
     fn reconcile_in_part(&mut self) {
         let silent = self.below(self.bank.map.all.len());
         let silent = self.bank.map.all[silent].cluster as u32;
@@ -241,7 +241,7 @@ fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
     }
 }
 
-/// Returns a bank in which `lost` has lost a payment of 7 from `DE` to these groups.
+/// Returns a bank in which the cluster `lost` has lost a payment of 7 from the region `DE` to the given groups.
 fn with_lost_payment(
     lost: GroupLocation,
     payees: &[GroupLocation],
@@ -293,7 +293,7 @@ fn a_client_that_repeats_a_lost_payment_pays_nobody_twice() {
     }
 }
 
-/// Dismisses the losses that a group reports, as an operator does who has settled them by hand.
+/// Dismisses the losses that a group reports, as an operator does after settling them by hand.
 fn dismiss(bank: &mut Bank, location: GroupLocation) {
     dismiss_own_report(bank, location);
     assert!(!bank.reports_a_loss());
@@ -574,7 +574,7 @@ fn a_payment_that_waits_through_the_restore_of_its_decider_is_decided_by_the_suc
     let payment = bank.payment(DE, &[US], 5);
     let [(_, mut holder), (_, mut waiter)] =
         [1, 2].map(|client| bank.coordinator(client, &payment));
-    // The holder reserves the ids and delegates its outcome, so only a reconciliation can release them.
+    // The transaction that holds the ids has handed over its decision, so only a reconciliation can release the ids.
     for _ in 0..2 {
         assert!(!bank.advance(DE.0, &mut holder));
     }

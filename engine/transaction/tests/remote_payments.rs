@@ -1,4 +1,5 @@
-//! Tests the order of a request with payments to remote regions, and regions that wait for each other.
+//! Tests that a request with payments to remote regions keeps its order, and that regions which wait for each other
+//! make progress.
 
 use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags as F};
@@ -137,7 +138,7 @@ fn a_repeated_payment_that_a_resolver_voids_still_answers_exists() {
     }
 }
 
-/// Lets two regions each empty an account into which the other pays, and returns whether both do.
+/// Lets two regions each empty an account into which the other region pays, and returns whether both payments succeed.
 fn both_regions_pay(seed: u64) -> bool {
     let mut world = World::of_regions(seed);
     let mut requests = [(1, 2), (2, 1)].map(|(local_cluster, other)| {
@@ -161,8 +162,8 @@ fn two_regions_that_wait_for_each_other_both_succeed() {
     assert!((0..50).all(both_regions_pay));
 }
 
-/// Lets two regions each use the transfer id that the other needs there, so that neither waits in a queue.
-/// Returns whether exactly one of the payments is made.
+/// Lets two regions each use, locally, the transfer id that the other region's payment needs. Neither payment waits in
+/// a wait queue. Returns whether exactly one of the payments is made.
 fn one_region_gets_the_ids(seed: u64) -> bool {
     let mut world = World::of_regions(seed);
     let mut requests = [(1, 2), (2, 1)].map(|(local_cluster, other)| {

@@ -45,7 +45,7 @@ pub(crate) fn ledger_of(location: GroupLocation) -> u32 {
 }
 
 struct Cluster {
-    /// The cluster's numbers, of which the last is its current one.
+    /// The numbers that the cluster has had. The last is its current number.
     numbers: Vec<u64>,
     groups: u64,
 }
@@ -206,8 +206,8 @@ impl Bank {
         self.execute_across(&map, &map.all[from], request)
     }
 
-    /// Returns a chain in which a customer pays one customer at each of the other locations, or a fee
-    /// if that location is in the customer's own region.
+    /// Returns a chain in which a customer pays one customer at each of the other locations. If a location is in the
+    /// payer's own region, the transfer to that location is a fee instead.
     pub(crate) fn payment(
         &mut self,
         payer: GroupLocation,

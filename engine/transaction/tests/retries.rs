@@ -170,8 +170,10 @@ fn the_second_decider_decides_when_the_first_is_dead_and_a_sole_one_holds_no_mon
     }
 }
 
-/// Lets a coordinator die after its decision, whose map names another decider than the one that the
-/// payer's group has recorded. Returns whether the payer and the payee have their transfers in the end.
+/// Lets a coordinator die after its decision.
+///
+/// The coordinator's map names a different decider than the payer's group has recorded. Returns whether the payer and
+/// the payee have their transfers in the end.
 fn pay_with_two_maps() -> [bool; 2] {
     let mut world = regions(2);
     let (events, deciders) = (payment(&world, [PAYER, PAYEE], 50), world.deciders());

@@ -47,7 +47,7 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, one: &[T], many: &[T]) -> Re
     }
 }
 
-/// Checks that every ledger has the same changes in the cluster with `many` groups as in that with `one`.
+/// Checks that every ledger has the same changes in two clusters: `one` has a single group, and `many` has several.
 fn same_changes(one: &Cluster, many: &Cluster) -> Result<(), String> {
     let all = one.changes(0);
     (0..many.groups.len() as u64).try_for_each(|group| {
@@ -67,7 +67,7 @@ fn run(
 ) -> Vec<CreateResult> {
     let coordinators = (0..=random.below(3)).map(|_| many.coordinator(request, events));
     let mut coordinators: Vec<Coordinator> = coordinators.collect();
-    // The first coordinator gets most turns, so the others lag behind by any distance.
+    // The first coordinator gets most turns, so the others may lag far behind.
     while coordinators[0].step(many) {
         let other = random.below(2 * coordinators.len() as u64) as usize;
         for _ in 0..random.below(4) {
@@ -171,8 +171,10 @@ fn planted_faults_of_order_and_escrow_are_caught() {
     }
 }
 
-/// Returns a bank with two currencies. In each, account 1 is the bank's source of money, account 2
-/// has the liquidity, and the others are customers. Only the source may be overdrawn.
+/// Returns a bank with two currencies.
+///
+/// In each currency, account 1 is the bank's source of money, account 2 holds the liquidity, and the other accounts
+/// belong to customers. Only the source may be overdrawn.
 fn bank(customers: u128) -> Cluster {
     let account = |id: u128| Account {
         flags: match id % 1_000 {

@@ -16,7 +16,7 @@ use crate::world::{World, transfer};
 const PAYER: u64 = address::of(1, 0);
 const PAYEE: u64 = address::of(2, 0);
 const DECIDER: u64 = address::of(8, 0);
-/// An amount that the payee's account 2, which has 100, cannot pay.
+/// An amount that is too large for the payee's account 2, whose balance is 100.
 const TOO_MUCH: u128 = 500;
 const CREATED: [S; 2] = [S::Created; 2];
 const REFUSED: [S; 2] = [S::LinkedEventFailed, S::ExceedsCredits];

@@ -45,7 +45,7 @@ pub(crate) struct Sites {
 pub(crate) type World = Bank<Sites>;
 
 impl World {
-    /// Returns the groups of the clusters that only decide.
+    /// Returns the groups of the decision clusters.
     pub(crate) fn deciders(&self) -> Vec<u64> {
         let deciders = self.sites.iter().filter(|site| site.decides());
         deciders.map(|site| site.address).collect()

@@ -10,8 +10,8 @@ use machine::ids::NodeId;
 
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 
-/// A node offers in-memory channels to one ledger client per this many cores. A client for each core
-/// would use too many of the cluster's sessions.
+/// A node offers in-memory channels to one ledger client for every `CORES_PER_CLIENT` cores. One client per core would
+/// use too many of the cluster's sessions.
 pub const CORES_PER_CLIENT: u16 = 4;
 
 /// The unused channels of the running node. Clones share them.
@@ -33,8 +33,8 @@ impl LocalCores {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the last queue pairs of each core's channel available to clients, and drops those of
-    /// an earlier start.
+    /// Makes the last queue pairs of each core's channel available to clients, and drops the pairs from an earlier
+    /// start of the node.
     pub(crate) fn offer(&self, node: NodeId, channels: &[GatewayChannel]) {
         let of_client = |pair| NodeChannels {
             node,

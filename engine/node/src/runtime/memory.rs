@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// slowed down.
 const LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
-/// The copies of chapters use at most `1 / CHAPTER_SHARE` of the memory.
+/// The in-memory copies of chapters (files of old rows) use at most `1 / CHAPTER_SHARE` of the memory.
 const CHAPTER_SHARE: u64 = 8;
 
 /// Sets the limit on the memory that holds the copies of chapters.
@@ -46,7 +46,7 @@ fn limit(groups: &str, mounts: &str, root: &Path) -> Option<u64> {
             .ancestors()
             .take_while(|folder| folder.starts_with(&top));
         let files = folders.flat_map(|folder| LIMITS.map(|name| folder.join(name)));
-        // "max" means no limit, and so does a group that no longer exists.
+        // There is no limit if the file says "max", or if the group no longer exists.
         files
             .filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok())
             .min()

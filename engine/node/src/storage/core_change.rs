@@ -31,7 +31,7 @@ use crate::storage::keys::FolderKeys;
 use crate::storage::{log, uploads};
 use crate::telemetry::notices::TARGET;
 
-/// The action, as error messages name it, of a refused or failed change of the number of cores.
+/// The `action` in the error for a refused or failed change of the number of cores.
 pub const CHANGE_CORES: &str = "change the cores of";
 /// The subfolders of a core's file archive. `OLD` holds the files of old transfers, and `SET_ASIDE` the
 /// unused files that are kept for the operator.
@@ -84,7 +84,7 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Returns the folders of a node with this many cores from which a change moves files.
+/// Returns the folders from which a change of cores moves files, for a node that now has `cores` cores.
 fn source_folders(dir: &Path, cores: u16) -> impl Iterator<Item = PathBuf> {
     let of_core = |core| {
         let archive = core_dir(dir, core).join(ARCHIVE);
@@ -175,15 +175,15 @@ pub(super) fn copy_logs(
     let created = &mut |core| open_log(folder, &targets[usize::from(core)], core, keys);
     (change.copy_logs(old, created, SystemClock.wall())).map_err(io::Error::other)?;
     for target in targets {
-        // Sync every file, including the watermarks (the record of how far the log was durable), for
-        // which the log itself never waits.
+        // Sync every file, including the watermarks (the record of how far the log was durable). The log itself never
+        // waits for the watermarks to be synced.
         entries(target)?.iter().try_for_each(|path| sync(path))?;
         sync(target)?;
     }
     Ok(())
 }
 
-/// Takes the remaining steps of a change to this number of cores, if there are any.
+/// Completes an unfinished change to this number of cores, if there is one.
 pub(super) fn complete(dir: &Path, cores: u16) -> Result<(), EngineError> {
     let new = new_folder(dir, cores);
     let filled = new.with_extension("filled");

@@ -67,8 +67,8 @@ pub const ARCHIVE: &str = "archive";
 pub const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
-/// Only version 0.1.3 reads this line. It needs the line if a node returns to that version before
-/// the cluster's level is raised.
+/// Only version 0.1.3 reads this line. That version needs the line if a node is downgraded to it before the cluster's
+/// format level is raised.
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
 /// The empty file that marks a folder as formatted for a cluster that keeps each group on only some of
@@ -111,8 +111,8 @@ pub struct Folder {
     layout: Layout,
     /// The number of cores with which the cluster was founded.
     pub(crate) founding_cores: u16,
-    /// The number of nodes, at the front of the layout, that founded the cluster. It is one less
-    /// than the number of nodes if this node joined later.
+    /// The number of founders, which are the nodes at the front of the layout that founded the cluster. If this node
+    /// joined later, the layout has one more node than that.
     pub(crate) founders: usize,
     origin: Option<Origin>,
     _lock: Lock,
@@ -165,7 +165,7 @@ pub(crate) fn format_with<E: From<EngineError>>(
     Ok(sync_dir(dir)?)
 }
 
-/// Checks that the first `founders` nodes of the layout can found a cluster that has this node.
+/// Checks that the first `founders` nodes of the layout can found a cluster, and that the layout has this node.
 pub fn check_founding(options: &FormatOptions, founders: usize) -> Result<(), ConfigError> {
     options.layout.check()?;
     let voters_max = raft::quorum::VOTERS_MAX as u64;
@@ -266,9 +266,10 @@ impl Folder {
         Ok((with_own_cores(founding, &text), cores))
     }
 
-    /// Returns the cluster's number and the addresses at which a program on this machine looks for
-    /// its nodes, beginning with the folder's own node. `given` has the addresses with which that
-    /// node is started. The folder is not locked, so the node may be running.
+    /// Returns the cluster's number, and the addresses at which a program on this machine should look for the cluster's
+    /// nodes. The folder's own node comes first.
+    ///
+    /// `given` has the addresses with which that node is started. The folder is not locked, so the node may be running.
     ///
     /// # Errors
     /// Returns the errors of `peek`, and those of [`Addresses::read`].
@@ -387,8 +388,9 @@ impl Folder {
         self.origin.map_or(digest, |origin| origin.mix(digest))
     }
 
-    /// Returns true if this node founded a restored cluster, and a core has no snapshot at all. The
-    /// node's disk has then been replaced. Such nodes must not elect one another and begin an empty
+    /// Returns true if this node is a founder of a restored cluster but the core has no snapshot at all.
+    ///
+    /// That means that the node's disk has been replaced. Such nodes must not elect one another and begin an empty
     /// ledger.
     pub(crate) fn lacks_restored_state(&self, core: u16) -> bool {
         let is_manifest = |file: fs::DirEntry| {
@@ -444,7 +446,7 @@ fn version_of(description: &str) -> u64 {
     noted(description, VERSION_LINE).unwrap_or(0)
 }
 
-/// Returns the format that a folder would have if its cores had never changed.
+/// Returns the format version that a folder would have if its number of cores had never changed.
 const fn without_cores(version: u64) -> u64 {
     match version {
         ..=FORMAT_RESTORED_ENCRYPTED => version,
@@ -531,8 +533,8 @@ pub struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Unlock explicitly, because closing the file keeps the lock while a starting child process has
-        // a copy of the descriptor.
+        // Unlock explicitly. Closing the file would not release the lock while a starting child process has a copy of
+        // the descriptor.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
@@ -576,7 +578,7 @@ pub fn lock(dir: &Path) -> Result<Lock, EngineError> {
     Ok(Lock(file))
 }
 
-/// Takes all permissions on a folder from the users that are neither its owner nor in its group.
+/// Removes all permissions on a folder for users that are neither its owner nor in its group.
 fn close_to_others(dir: &Path) -> io::Result<()> {
     match dir.metadata()?.mode() & 0o7777 {
         mode if mode & 0o007 == 0 => Ok(()),
@@ -584,7 +586,7 @@ fn close_to_others(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Parses the rest of the first line of a description that begins with `start`.
+/// Finds the first line of a description that begins with `start`, and parses the rest of that line.
 pub(super) fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
     text.lines()
         .find_map(|line| line.strip_prefix(start))?
@@ -610,7 +612,7 @@ pub(super) fn guarded(mut text: String) -> String {
     text
 }
 
-/// Returns the text before the line with the checksum, if that matches.
+/// Returns the text before the line with the checksum, if the checksum matches.
 pub(super) fn unguarded<'a>(path: &Path, text: &'a str) -> Result<&'a str, EngineError> {
     let malformed = || EngineError::FolderMalformed {
         path: path.to_owned(),

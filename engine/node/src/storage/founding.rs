@@ -13,7 +13,8 @@ use crate::storage::known_store::KnownStore;
 
 pub(crate) const NAME: &str = "founding";
 
-/// The file that names the state machine of a restored folder, which has no record before its first start.
+/// The file that names the state machine of a restored folder. Such a folder has no file `founding` before its first
+/// start.
 const RESERVATION: &str = "machine";
 
 /// Records the state machine's name in a restored folder, so that no other state machine can start

@@ -1,8 +1,8 @@
 //! Encryption at rest: opens the keys of a data folder, encrypts a folder for the first time, and
 //! rotates keys.
 //!
-//! - The key provider is called before a start, for objects in the object store and to compare keys
-//!   with the peers, but never on the path of a request.
+//! - The key provider is called in three cases: before a start, for objects in the object store, and to compare keys
+//!   with the peers. It is never called on the path of a request.
 //! - Before anything is encrypted, the keyring is made durable and the folder gets a format version
 //!   that binaries without encryption refuse. Every step may be interrupted safely.
 //! - A node does not start with wrong keys, because it would mistake its files for damaged and

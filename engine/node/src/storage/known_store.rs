@@ -1,4 +1,4 @@
-//! The record in the data folder of what a node has found at its store's address.
+//! A file in the data folder that records which store the node has found at its store's address.
 //!
 //! If a node starts while its network file system is unmounted, the record keeps it from creating a new
 //! store in the empty mount point. A record that is damaged or is for another address counts as
@@ -50,7 +50,7 @@ impl KnownStore {
         }
     }
 
-    /// Returns the number of the store that the folder has used last, at whatever address, or 0.
+    /// Returns the number of the store that the folder has used last, at any address. Returns 0 if there is no record.
     pub(crate) fn last_number(dir: &Path) -> u64 {
         let text = crate::config::text::read(&dir.join(NAME), BYTES_MAX).unwrap_or_default();
         let identity = text.split_once('\n').map(|(_, rest)| rest.as_bytes());

@@ -1,8 +1,8 @@
 //! The file `last-start` in a data folder, which tells whether the folder is a copy, and whether its node ran while it
 //! was copied.
 //!
-//! The file names its own inode number and creation time, which a copy of it does not have. It is therefore
-//! overwritten in place.
+//! The file contains its own inode number and creation time, so in a copy they no longer match. To preserve them, the
+//! file is always overwritten in place.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -39,7 +39,7 @@ fn read(dir: &Path) -> Option<Record> {
     })
 }
 
-/// Returns whether the folder was copied from one whose node had not been stopped.
+/// Returns whether the folder is a copy that was made while the original's node had not been stopped.
 pub(crate) fn was_copied_in_use(dir: &Path) -> bool {
     read(dir).is_some_and(|record| record.is_running && !record.is_original)
 }
@@ -63,7 +63,7 @@ impl LastStart {
         start
     }
 
-    /// Returns the time for which the folder has been neither formatted nor replaced by a copy.
+    /// Returns the nanoseconds since the first start after the folder was formatted or replaced by a copy.
     pub(crate) fn age_ns(&self) -> u64 {
         SystemClock.wall().saturating_sub(self.since_ns)
     }

@@ -1,5 +1,7 @@
-//! The offload thread, one per core, which runs the [`Uploader`]. That stores sealed segments and snapshots in
-//! the object store, reads old entries from it, and runs retention and store maintenance.
+//! The offload thread, one per core, which runs the [`Uploader`].
+//!
+//! The uploader stores sealed segments and snapshots in the object store, reads old entries from it, and runs retention
+//! and store maintenance.
 //!
 //! - Cores submit requests and poll for results, and never block. The outstanding requests of each
 //!   core are bounded.
@@ -370,12 +372,12 @@ impl StoreClient for OffloadClient {
 struct Work<'a> {
     uploader: Uploader<Remote>,
     remembered: PathBuf,
-    /// The data folder's record of what the node has found at its store's address, and the
-    /// `Expectation` from which the record is updated. Only the thread of core 0 has them.
+    /// The data folder's record of which store the node has found at its store's address, and the `Expectation` from
+    /// which that record is updated. Only the thread of core 0 has this value.
     known_store: Option<(KnownStore, Expectation)>,
     statistics: &'a Statistics,
     notices: Notices,
-    /// The channels back to the core, once that has connected.
+    /// The channels back to the core, once the core has connected.
     core: Option<Core>,
     /// The Unix time in seconds and the text of the last refusal that was logged.
     last_logged: (u64, Arc<str>),
@@ -469,7 +471,7 @@ impl Work<'_> {
         }
     }
 
-    /// Reports since when the store refuses files, and logs when that begins, changes, persists and
+    /// Publishes the time since which the store has refused files. Logs when the refusal begins, changes, persists and
     /// ends.
     fn report_refusal(&mut self, second: u64) {
         let refusal = self.uploader.refusal().map(Arc::<str>::from);

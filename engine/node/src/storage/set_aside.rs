@@ -35,8 +35,8 @@ pub(crate) fn remove_partial_copies(data_dir: &Path) -> io::Result<()> {
         .try_for_each(|copy| remove_partial(&copy))
 }
 
-/// Copies the folder of a core whose thread waits meanwhile, and returns the path of the copy.
-/// `seconds` is the time since the Unix epoch.
+/// Copies a core's folder, and returns the path of the copy. The core's thread waits meanwhile. `seconds` is the time
+/// since the Unix epoch.
 pub(crate) fn set_aside(core_dir: &Path, seconds: u64) -> io::Result<PathBuf> {
     let (Some(data_dir), Some(core)) = (core_dir.parent(), core_dir.file_name()) else {
         return Err(ErrorKind::InvalidInput.into());

@@ -1,8 +1,8 @@
-//! Finds and deletes files that a repair has set aside at least a week ago, because they may hold the keys
-//! of erased attachments.
+//! Finds and deletes the files that a repair set aside at least a week ago. They cannot stay, because they may hold the
+//! keys of erased attachments.
 //!
-//! Those are the copies of cores' folders, and the snapshots that were moved out of a core's archive. Chapters and
-//! manifests have no keys.
+//! These files are the copies of cores' folders, and the snapshots that were moved out of a core's archive. Chapters
+//! and manifests have no keys.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::storage::core_change::{SET_ASIDE, entries};
 use crate::storage::folder::{ARCHIVE, core_dir};
 use crate::storage::set_aside::copies_in;
 
-/// The time for which the operator can examine these files, whatever is erased meanwhile.
+/// How long the files are kept for the operator to examine, even if attachments are erased meanwhile.
 const KEPT_SECONDS: u64 = 7 * 86_400;
 
 /// Returns the copies and snapshots that have been kept long enough at the Unix time `now`, in seconds.

@@ -1,9 +1,12 @@
-//! Keeps `--accept-loss` and `--take-over` from acting on a later incident, if they stay in a unit or a script.
+//! Makes `--accept-loss` and `--take-over` act only once. A flag that is left in a systemd unit or a script then cannot
+//! affect a later incident.
 //!
-//! Each flag has a record in the data folder, which only a start without that flag removes.
+//! A record in the data folder marks a flag as used. Only a start without that flag removes the record.
 //!
-//! - An accepted loss is recorded once its groups work, so a node that restarts earlier carries on with it.
-//! - A take-over is recorded with the identity of the record's own file, which a copy of the folder does not have.
+//! - An accepted loss is recorded once the affected groups work again. If the node restarts before that, the flag still
+//!   applies.
+//! - The record of a take-over contains its own file's inode number and creation time. In a copy of the folder, these
+//!   no longer match.
 //! - A newly formatted folder cannot know whether the flags were used on the disk that it replaces, so
 //!   it counts both as used.
 //!
@@ -84,7 +87,7 @@ fn record_of(accepted: &Accepted) -> Option<String> {
     }
 }
 
-/// Returns the callback that records an accepted loss when the last of the cores has called it.
+/// Returns a callback that each core calls once. The last core's call records the accepted loss as used.
 fn recording(dir: &Path, groups: String, cores: u16) -> AcceptanceEnd {
     let (dir, cores_left) = (dir.to_owned(), AtomicU16::new(cores));
     AcceptanceEnd(Arc::new(move || {

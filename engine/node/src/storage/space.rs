@@ -33,7 +33,7 @@ pub(super) fn check(dir: &Path, layout: &Layout, segments: u32) -> Result<(), En
     Err(EngineError::file("preallocate the logs in", dir)(source))
 }
 
-/// Returns the bytes in the logs of an interrupted `format`, which the next one deletes first.
+/// Returns the bytes in the logs of an interrupted `format`. The next `format` deletes those logs first.
 fn reclaimed(dir: &Path) -> u128 {
     let remains = folder::remains(dir).unwrap_or_default();
     let logs = remains.iter().flat_map(|core| core.read_dir());

@@ -19,7 +19,7 @@ use crate::config::{CORES_MAX, Layout};
 
 /// The name of core 0's file in the data folder. The other cores append their number.
 const NAME: &str = "cold-uploads";
-/// A longer file is ignored.
+/// The size limit of the file. A longer file is ignored.
 const BYTES_MAX: u64 = 16 << 20;
 
 /// The record of one unfinished upload, stored as one line of JSON.

@@ -125,17 +125,17 @@ impl SupervisorBuilder {
         self
     }
 
-    /// Names an object store that the cluster used before, or from which it was restored in place.
-    /// Old history is read from there until the leaders have copied it into the present store.
+    /// Names an object store that the cluster used before, or in which a restore has left the old history. Old history
+    /// is read from there until the leaders have copied it into the present store.
     pub fn cold_previous(mut self, address: impl Into<Option<String>>) -> Self {
         self.node.old_history.previous_store = address.into();
         self
     }
 
-    /// Sets the time between two restore points of the backup, which a node with an object store makes while
-    /// the state changes. A time outside [`Self::COLD_EVERY`] is clamped to that range.
+    /// Sets the time between two restore points. A node with an object store makes restore points while the state
+    /// changes. A time outside [`Self::COLD_EVERY`] is clamped to that range.
     ///
-    /// Without this call, the time is two seconds, and ten under a sustained light load.
+    /// Without this call, the time is two seconds, or ten seconds under a sustained light load.
     pub fn cold_every(mut self, every: Duration) -> Self {
         let every = every.clamp(*Self::COLD_EVERY.start(), *Self::COLD_EVERY.end());
         let (usual, light) = (every.as_nanos() as u64, 0);

@@ -1,6 +1,6 @@
 //! The methods that the builders of an application's host and of the ledger's server have in common.
 //!
-//! They come from a macro, because callers would have to import a trait.
+//! A macro defines them, because callers would otherwise have to import a trait.
 
 /// Defines the methods that pass a setting on to the [`SupervisorBuilder`](crate::SupervisorBuilder) in the field
 /// `supervisor`.
@@ -15,8 +15,10 @@ macro_rules! forward_settings {
             configure(change: impl FnOnce(&mut $crate::Options));
             /// Overrides addresses that have changed since the folder was formatted.
             addresses(addresses: $crate::Addresses);
-            /// Sets the node's number of cores, which needs format level 6. With `None`, it keeps the number that it
-            /// has. After a change, the start first copies the logs and moves each group's files to its new core.
+            /// Sets the node's number of cores.
+            ///
+            /// A change needs format level 6. With `None`, the node keeps its current number. After a change, the start
+            /// first copies the logs and moves each group's files to its new core.
             cores(cores: impl Into<Option<u16>>);
             /// Names the site at which the node is.
             location(site: &str);
@@ -35,7 +37,7 @@ macro_rules! forward_settings {
             cold_every(every: ::std::time::Duration);
             /// Limits the old history that stays on the disk once the object store has it. By default all of it stays.
             cold_disk(bytes: impl Into<Option<$crate::ByteSize>>);
-            /// Names an object store that the cluster used before, or from which it was restored in place. Old
+            /// Names an object store that the cluster used before, or in which a restore has left the old history. Old
             /// history is read from there until the leaders have copied it into the present store.
             cold_previous(address: impl Into<Option<String>>);
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The most counters of an application that a node reports.
+/// The maximum number of an application's counters that a node reports.
 pub const COUNTERS_MAX: usize = 64;
 
 /// The names of an application and of its operations, which a core sends with the cluster's layout.

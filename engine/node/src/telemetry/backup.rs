@@ -1,5 +1,5 @@
-//! The age of the backup, as one node knows it, and the trouble that it reports if the backup is old
-//! or damaged.
+//! The age of the backup as one node knows it, and the trouble (a problem in the status report) that the node reports
+//! if the backup is old or damaged.
 //!
 //! The node that creates the restore points measures the age. The other nodes copy the age from that
 //! node's status, and let it grow with time while that node is unreachable. So every node knows the
@@ -21,7 +21,8 @@ const SECOND: u64 = 1_000_000_000;
 /// The threshold is at least `OLD_NS_MIN`, and at least twice the interval under a light load.
 const OLD_PERIODS: u64 = 5;
 const OLD_NS_MIN: u64 = 10 * SECOND;
-/// The backup's age is a failure at this multiple of the warning threshold for the usual interval.
+/// The backup's age counts as a failure once it reaches this multiple of the warning threshold. The interval under a
+/// light load is ignored here.
 const FAILURE_FACTOR: u64 = 6;
 
 /// The cause that is reported for a late backup when no other is known.
@@ -32,7 +33,7 @@ const AWAIT_SNAPSHOT: &str =
     "wait for the new snapshot that the cluster is storing; if this lasts, check the store";
 const PUT_BACK: &str = "`quorate backup verify` lists the times that can be restored; put the objects back from a replica of the store, or give the cluster a new store";
 
-/// The remedy for an object that cannot be redacted.
+/// The remedy for an object that cannot be redacted (rewritten without the keys of erased attachments).
 const FREE_OBJECT: &str = "check that object, the keys and the node's rights in the store; the node tries again by itself, and at once after a restart";
 
 /// The remedy for old versions that the store refuses to list or to delete.
@@ -49,22 +50,22 @@ pub(crate) struct BackupAge(Arc<Mutex<Known>>);
 #[derive(Debug)]
 struct Known {
     started: Time,
-    /// The ages from which the backup is a warning and a failure.
+    /// The ages at which the backup causes a warning and a failure.
     old_ns: u64,
     failure_ns: u64,
-    /// The newest restore point contains every change before this monotonic time. Without a restore
-    /// point, this is the time since which one is awaited.
+    /// The newest restore point contains every change before this monotonic time. If there is no restore point yet,
+    /// this is the time at which the wait for the first began.
     complete_at: i128,
     newest: Option<u64>,
     is_maker: bool,
-    /// The name and the description of the reason why the next restore point is awaited.
+    /// The reason why the next restore point is not complete yet, as a name and a description.
     cause: Option<(String, String)>,
     /// The description of the objects that the scrub has found lost.
     damage: Option<String>,
     /// True while that damage keeps the newest restore point from being restored.
     is_broken: bool,
     stop: Stop,
-    /// True if this node's store lacks a restore point that the leader has stored in its own.
+    /// True if this node's store lacks a restore point that the leader has written to the leader's store.
     lacks_restore_point: bool,
     /// For each group, the last chapter (a file of past transfers) that this node has failed to rebuild
     /// from the log.
@@ -91,8 +92,8 @@ enum Stop {
 }
 
 impl BackupAge {
-    /// Creates the state of a node that has just started, given the usual period of restore points
-    /// and that under a light load.
+    /// Creates the state of a node that has just started. The first two arguments give the interval between restore
+    /// points: normally, and under a light load.
     pub(crate) fn new(every_ns: u64, light_every_ns: u64, now: Time) -> Self {
         let old_ns = every_ns.saturating_mul(OLD_PERIODS).max(OLD_NS_MIN);
         Self(Arc::new(Mutex::new(Known {
@@ -130,8 +131,8 @@ impl BackupAge {
                 (None, false) => complete_at,
                 (None, true) => known.complete_at.min(complete_at),
                 (Some(_), false) => known.complete_at.max(complete_at),
-                // Keep the known value, because a new leader knows only the restore point's time, and
-                // not for how long after that the backup stayed complete.
+                // Keep the known value. A new leader knows only the restore point's time, and not how long the backup
+                // stayed complete after that time.
                 (Some(_), true) => known.complete_at,
             };
             known.newest = report.newest;
@@ -191,8 +192,8 @@ impl BackupAge {
         self.known().newest
     }
 
-    /// Returns the time of the newest restore point, but only if the backup is up to date, so that this
-    /// restore point surely exists.
+    /// Returns the time of the newest restore point, but only if the backup is up to date. That restore point is then
+    /// certain to exist.
     pub(crate) fn current(&self, now: Time) -> Option<u64> {
         let known = self.known();
         let age = i128::from(now.0) - known.complete_at;
@@ -271,8 +272,8 @@ impl BackupAge {
         }
     }
 
-    /// Returns the reason why the final restore point is missing, if the node has waited for it in vain or it
-    /// cannot be restored.
+    /// Returns why the backup lacks a usable final restore point: the node has waited for it in vain, or it cannot be
+    /// restored.
     pub(crate) fn cause_of_lack(&self) -> Option<String> {
         let known = self.known();
         if known.is_broken && known.stop != Stop::NotRequested {
@@ -282,7 +283,7 @@ impl BackupAge {
         matches!(known.stop, Stop::Until(_)).then(|| cause.to_owned())
     }
 
-    /// Returns the node's part `backup` of its status.
+    /// Returns the section `backup` of the node's status.
     pub(crate) fn to_json(&self, now: Time) -> Value {
         let known = self.known();
         let age = u64::try_from(i128::from(now.0) - known.complete_at).unwrap_or(0);
@@ -356,8 +357,10 @@ impl Known {
     }
 }
 
-/// Returns the trouble about erased keys in the store. A refusal to delete old versions is a failure, because it
-/// affects every erasure, and the operator can end it by granting a permission.
+/// Returns the trouble about keys of erased attachments that are still in the store.
+///
+/// If the store refuses to delete old object versions, that counts as a failure. The refusal affects every erasure, and
+/// the operator can end it by granting a permission.
 fn unredacted_of(report: &Report) -> Option<Trouble> {
     let versions = report.versions_error.as_ref();
     if let Some(error) = versions.filter(|error| is_refusal(error)) {

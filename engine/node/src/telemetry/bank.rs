@@ -1,4 +1,4 @@
-//! The view of the whole bank that every node has, and the reports of regions from which it is made.
+//! Each node's view of the whole bank (all regions), and the regions' reports from which that view is built.
 //!
 //! - A report has no account, amount or transfer, so it may leave its region.
 //! - Unknown fields are ignored and missing ones get their defaults, so versions can read each other.
@@ -22,7 +22,8 @@ pub enum Health {
     Unavailable,
     /// None of its peering ports answers.
     Silent,
-    /// It has been probed too briefly to know, is starting, or does not report its state.
+    /// The state is not known, because the region has been probed too briefly, is starting, or does not report its
+    /// state.
     #[default]
     #[serde(other)]
     Unknown,
@@ -60,7 +61,7 @@ pub struct NodeReport {
     pub site: String,
     /// Its latitude and longitude, in degrees.
     pub coordinates: Option<(f64, f64)>,
-    /// Its verdict on its own cluster, in which the state of other regions plays no part.
+    /// The node's verdict on its own cluster. The verdict ignores the state of other regions.
     pub health: Health,
     /// The kinds of its troubles, without those about other regions.
     pub troubles: Vec<String>,
@@ -81,7 +82,7 @@ pub struct NodeReport {
     /// These ledgers must not move to other groups. The field is `None` until the node has looked them
     /// up.
     pub settlement_ledgers: Option<Vec<u32>>,
-    /// The number of times that it has looked those accounts up.
+    /// The number of times that the node has looked up the accounts in `accounts_of`.
     pub settlement_lookups: u64,
 }
 
@@ -164,7 +165,8 @@ impl Bank {
         self.regions.iter().find(|region| region.name == name)
     }
 
-    /// Returns the round trip between two regions, as the first has measured it or else the second.
+    /// Returns the round-trip time between two regions. It uses the first region's measurement, or else the second
+    /// region's.
     #[must_use]
     pub fn round_trip_ns(&self, from: &RegionView, to: &RegionView) -> Option<u64> {
         let measured =
@@ -202,8 +204,8 @@ impl Bank {
         })
     }
 
-    /// Returns the view as JSON that fits into one reply. If it is too large, the links of the
-    /// other regions are left out first, and then their nodes.
+    /// Returns the view as JSON that fits into one reply. If it is too large, the links of the other regions are left
+    /// out first, and then the reports of their nodes.
     pub(crate) fn to_reply(&self) -> Vec<u8> {
         let mut bank = self.clone();
         let cuts: [fn(&mut RegionView); 3] = [

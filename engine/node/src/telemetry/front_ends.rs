@@ -2,8 +2,8 @@
 //!
 //! - These times include everything that the cores do not see, such as decoding, the search for a leader,
 //!   and all rounds of a cross-group transaction.
-//! - Far more slow requests are kept than are listed, so that a caller can find its own by its trace id.
-//! - No request holds an account, an amount or the name of a client.
+//! - Far more slow requests are kept than are listed, so that a caller can find its own request by the trace id.
+//! - No recorded request holds an account, an amount or the name of a client.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use net::demand::Durability;
 use shard::metrics::slow::{KEPT_NS, Span};
 use shard::metrics::stopwatch::{Buckets, Durations};
 
-/// The number of slow requests of each kind that are kept for each one that is listed.
+/// For each slow request that is listed, this many requests of the same kind are kept.
 const KEPT_PER_LISTED: usize = 32;
 /// The maximum number of stages of one request. The time of any further stage is added to the last one.
 const STAGES_MAX: usize = 7;
@@ -165,8 +165,7 @@ pub fn trace_id(traceparent: &str) -> Option<u128> {
     (is_complete && version != 0xff && trace != 0 && parent != 0).then_some(trace)
 }
 
-/// The request latencies of a node's front ends, and the nodes that can store copies, as the cores
-/// report them. Clones share both.
+/// The request latencies of a node's front ends, and the cluster's members as the cores report them. Clones share both.
 #[derive(Clone, Debug, Default)]
 pub struct FrontEnds {
     recorded: Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>,
@@ -174,12 +173,13 @@ pub struct FrontEnds {
     busy: Arc<AtomicU64>,
 }
 
-/// The cluster's members, against which a front end checks a write's demand for copies.
+/// The cluster's members. A front end uses them to check whether the cluster can store as many copies as a write
+/// demands.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Members {
     /// The ids of the nodes that this node knows, or none before the first report.
     pub(crate) nodes: Vec<u32>,
-    /// The number of nodes that have each group, if that is fewer than all.
+    /// The number of replicas of each group, or `None` if every node has every group.
     pub(crate) copies: Option<u8>,
 }
 
@@ -208,13 +208,14 @@ impl FrontEnds {
         self.members().clone_from(members);
     }
 
-    /// Returns the number of nodes that have each group, if that is fewer than all.
+    /// Returns the number of replicas of each group, or `None` if every node has every group.
     #[must_use]
     pub fn copies(&self) -> Option<u8> {
         self.members().copies
     }
 
-    /// Returns whether every node has every group, and the nodes that this node knows cannot make these copies.
+    /// Returns true if the known nodes cannot store the copies that `durability` demands. This is checked only if every
+    /// node has every group.
     #[must_use]
     pub fn lacks_nodes_for(&self, durability: Durability) -> bool {
         let Members { nodes, copies } = &*self.members();
@@ -240,7 +241,8 @@ impl FrontEnds {
         }
     }
 
-    /// Adds each call of a request to its histogram, and keeps it if it is among the slowest.
+    /// Adds a request to its histogram, once for each call that it combines. Keeps the request if it is among the
+    /// slowest.
     pub fn record(&self, request: TimedRequest) {
         let (recorded, took) = (&mut *self.of(request.kind), request.took());
         recorded.durations.record(took, request.stages.calls.into());

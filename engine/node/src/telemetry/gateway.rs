@@ -58,7 +58,7 @@ macro_rules! counters {
 }
 
 impl Counters {
-    /// Returns new counters, whose gateway records the latencies of its requests.
+    /// Returns new counters. The gateway that uses them records the latencies of its requests in `front_ends`.
     pub(crate) fn of_node(front_ends: &FrontEnds, founding: ExpectedFounding) -> Arc<Self> {
         Arc::new(Self {
             founding,

@@ -51,7 +51,7 @@ enum Message {
     Node(NodeId),
     /// A core's notice.
     Core(u16, Notice),
-    /// A text line from a thread other than a core, with its rate limit key.
+    /// A text line from a thread other than a core, with the key under which the line is rate-limited.
     Line(Key, Event),
     /// A core has begun (true) or finished (false) reading its log.
     Recovery(u16, bool),
@@ -125,7 +125,7 @@ impl Drop for Recovery {
     }
 }
 
-/// The thread that writes the log. Dropping it writes pending lines and ends it.
+/// The thread that writes the log. Dropping this value writes the pending lines and ends the thread.
 #[derive(Debug)]
 pub(crate) struct NoticeWriter {
     notices: Notices,

@@ -1,12 +1,13 @@
-//! Checks a chain's events against the groups that take no part in it, which keeps ids unique in the cluster.
+//! Checks a chain's events against the groups that take no part in the chain. This keeps ids unique in the cluster.
 //!
 //! A chain first reserves its events as intents (prepared parts of the two-phase commit), and then queries all other
-//! groups for its ids. Of two chains that race for an id, at least one thus sees the other's intent or row. If each
-//! sees the other's intent, the chain in the higher-numbered group gives way. The events for which this query finds a
-//! possible conflict are *suspects*, and only they are then examined in full.
+//! groups for its ids. If two chains race for an id, at least one thus sees the other's intent or row. If each sees the
+//! other's intent, the chain in the higher-numbered group gives way. The events for which this query finds a possible
+//! conflict are *suspects*, and only they are then examined in full.
 //!
-//! A deciding group that votes last (the *last agent*) prepares nothing before it decides. It therefore *announces*
-//! (locks) only its ids while the other groups reserve, and gets its events after the check.
+//! A deciding group that votes last (the *last agent*) prepares nothing before it decides. While the other groups
+//! reserve, it therefore only locks the ids of its events. This is called *announcing* the ids. The group gets the
+//! events themselves after the check.
 
 use std::collections::BTreeSet;
 
@@ -26,15 +27,16 @@ use crate::id_check::{Conflict, Findings, mentions};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 
-/// The status of an account whose id exists in a group whose format level is too old to compare the two accounts.
+/// The status of an account whose id already exists in another group, if that group's format level is too old to
+/// compare the two accounts.
 const TAKEN: u32 = CreateAccountStatus::ExistsWithDifferentLedger.number();
 
-/// The highest byte of an internal status, which says that the failed event must be tried in another group. The other
-/// bytes have that group's number. Clients never see such a status.
+/// The highest byte of the internal status that redirects the failed event to another group. The other bytes hold that
+/// group's number. Clients never see such a status.
 const REDIRECTED: u32 = 2 << 24;
 
-/// The prefixes of the statuses that take precedence over any conflict with another group. An event gets them before
-/// its id is looked up, or because its own group has that id.
+/// The name prefixes of the statuses that take precedence over any conflict with another group. An event gets such a
+/// status before its id is looked up, or because the event's own group has that id.
 const BEFORE_OTHER_GROUPS: [&str; 11] = [
     "linked_event_chain_open",
     "imported_event_expected",
@@ -49,7 +51,7 @@ const BEFORE_OTHER_GROUPS: [&str; 11] = [
     "exists",
 ];
 
-/// The position of an event in its chain, and the plain number of its group.
+/// The position of an event in its chain, and the number of its group (without the cluster).
 type Place = (usize, u64);
 
 /// The progress of locking the ids in the deciding group, before that group gets its events.
@@ -60,7 +62,8 @@ pub(super) enum Announced {
     Unchecked,
     /// No other group has one of the ids, so the deciding group may commit.
     Checked,
-    /// The deciding group has declined to lock the ids alone, and prepares its events like any other group.
+    /// The deciding group has declined to lock the ids without their events, so it prepares its events like any other
+    /// group.
     Declined,
 }
 
@@ -71,19 +74,21 @@ pub(super) struct IdChecks {
     suspects: Vec<Place>,
     /// True if the chain's first account is compared with the other groups before anything is reserved.
     is_screening: bool,
-    /// True once the attempt has waited for another transaction with one of its ids, or has restarted because of it.
+    /// True once the attempt has waited for another transaction that has one of the attempt's ids, or has restarted
+    /// because of that transaction.
     pub(super) has_raced: bool,
-    /// The timestamp of the record in another group that the failed event repeats, or 0.
+    /// If the failed event repeats a record in another group, this is that record's timestamp. Otherwise it is 0.
     pub(super) existing: u64,
 }
 
-/// Returns the group to which a void with this status sends the failed event.
+/// If a void with this status redirects the failed event to another group, returns that group.
 pub(super) fn redirection(status: u32) -> Option<u64> {
     (status >> 24 == REDIRECTED >> 24).then(|| u64::from(status - REDIRECTED))
 }
 
 impl CommitAttempt {
-    /// Makes the chain check its ids before it is decided. The coordinator knows of this many groups.
+    /// Makes the chain check its ids before it is decided. `groups` is the number of groups that the coordinator knows
+    /// of.
     pub(crate) fn check_ids(&mut self, groups: u64) {
         self.intents.checks_ids = true;
         self.intents.knows_siblings = groups > 1 || self.has_accounts();
@@ -100,7 +105,8 @@ impl CommitAttempt {
         self.events.iter().map(|event| event.id.get())
     }
 
-    /// Records whether the chain uses one of the `shared` ids, which occur in the request's events for several groups.
+    /// Records whether the chain uses one of the `shared` ids. These are the ids that the request uses in more than one
+    /// group.
     pub(crate) fn note_shared(&mut self, shared: &BTreeSet<u128>) {
         let has_accounts = self.has_accounts();
         let is_shared = |event| mentions(event, has_accounts).any(|id| shared.contains(&id));
@@ -138,8 +144,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Notes that a group has refused a request. Returns true if that request only asked it to lock ids, so that the
-    /// refusal is harmless.
+    /// Notes that a group has refused a request. Returns true if the request only asked the group to lock ids, in which
+    /// case the refusal is harmless.
     pub(crate) fn declines(&mut self, at: usize) -> bool {
         let was_announcement = self.step == CommitStep::Reserve && self.announces(at);
         if was_announcement {
@@ -161,8 +167,8 @@ impl CommitAttempt {
             && !self.open_to_conflicts().is_empty()
     }
 
-    /// Returns, in order, the local events whose results another group could change. Events after a failed one are left
-    /// out.
+    /// Returns, in order, the local events whose results could change because of a conflict in another group. Events
+    /// after a failed event are left out.
     fn open_to_conflicts(&self) -> Vec<Place> {
         let end = match self.abort_reason {
             Some((failed, status)) if self.is_beyond_doubt(status) => failed,
@@ -188,8 +194,8 @@ impl CommitAttempt {
         name.is_some_and(|name| BEFORE_OTHER_GROUPS.iter().any(|one| name.starts_with(one)))
     }
 
-    /// Returns the position of the event to which the piece of details at this position belongs. Any other event
-    /// belongs to itself.
+    /// Returns the position of the event that owns the item at this position. A piece of details (extra data for an
+    /// event) is owned by the event that it describes. Any other event owns itself.
     fn owner_from(&self, position: usize) -> usize {
         let pieces = self.events[position..]
             .iter()
@@ -209,7 +215,7 @@ impl CommitAttempt {
         !self.has_accounts() && lacks.into_iter().any(is_reason)
     }
 
-    /// Returns the transfers' ids for which the other groups are asked, each with its own group.
+    /// Returns the transfer ids about which the other groups are queried. Each id comes with the group of its transfer.
     pub(crate) fn checked_ids(&self) -> impl Iterator<Item = (u128, u64)> {
         let places = self.open_to_conflicts().into_iter();
         places.map(|(at, group)| (self.events[at].id.get(), group))
@@ -230,8 +236,7 @@ impl CommitAttempt {
         }
     }
 
-    /// Takes what each group has answered about the [`Self::ids`] of accounts. Returns true if the chain has to repeat
-    /// the query.
+    /// Takes each group's answer about the accounts' [`Self::ids`]. Returns true if the chain has to repeat the query.
     pub(crate) fn account_ids_checked(&mut self, answers: &[&[u8]]) -> bool {
         let elsewhere = |(at, own): Place, wanted: u8| {
             let has = |states: &&[u8], state: u8| states[at] == state;
@@ -260,10 +265,12 @@ impl CommitAttempt {
         self.conclude(places.iter().find_map(rival).filter(|_| is_seen))
     }
 
-    /// Returns the chain's first account if the chain may fail at once, without a transaction record, when another
-    /// group has that id. No attempt can then have committed the chain, or ever will. A record is still needed if a
-    /// later chain of the request may create that account, because a retry must get the first answer again. A malformed
-    /// chain within one group never gets a record, so it is always checked here.
+    /// Returns the chain's first account, if its id is to be checked before anything is reserved.
+    ///
+    /// If another group has that id, the chain fails at once, without a transaction record. That is safe, because no
+    /// attempt can have committed the chain, or ever will. A record is still needed if a later chain of the request may
+    /// create that account, because a retry must get the first answer again. A malformed chain within one group never
+    /// gets a record, so it is always checked here.
     fn screened(&self) -> Option<Place> {
         let first = self.owner_from(0);
         let account: &Account = zerocopy::transmute_ref!(&self.events[first]);
@@ -289,8 +296,8 @@ impl CommitAttempt {
             let ((at, own), is_failed) = (place, self.abort_reason.is_some());
             let references = || {
                 let conflict = findings.about_references(own, &self.events[at]);
-                // If another client has just created the pending transfer, order that creation after this event, which
-                // then rightly fails.
+                // If another client has just created the pending transfer, treat that creation as later than this
+                // event. The event's failure is then correct.
                 let is_misrouted = |one: &Conflict| {
                     !matches!(one, Conflict::PendingIn(_)) || self.intents.shares_ids
                 };
@@ -344,9 +351,11 @@ impl CommitAttempt {
         false
     }
 
-    /// Counts a round in which another chain had an intent for one of the ids, and returns whether this
-    /// attempt must end. Only the first open chain of a request gives way, because a later one may be
-    /// competing with an earlier chain of the same request.
+    /// Counts a round in which another chain had an intent for one of the ids, and returns whether this attempt must
+    /// end.
+    ///
+    /// Only a request's first open chain gives way, because a later chain may be competing with an earlier chain of the
+    /// same request.
     fn yields_to_rival(&mut self, is_rival_lower: bool) -> bool {
         let intents = &mut self.intents;
         self.held_rounds += u32::from(intents.is_first);

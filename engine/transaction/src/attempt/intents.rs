@@ -1,4 +1,4 @@
-//! The state and the steps with which a chain takes several attempts, and keeps its position in its
+//! The state and the steps that let a chain take several attempts and still keep its order among the chains of its
 //! request.
 
 use ledger::status::CreateTransferStatus;
@@ -19,12 +19,11 @@ const TRIPS_MAX: u32 = 64;
 /// another region. It is well above a round trip between continents.
 const BACKOFF_NS_MAX: u64 = 1_000_000_000;
 
-/// The longest pause before the next attempt of a chain that has lost a race for an id.
-/// It is a few commits long.
+/// The longest pause before the next attempt of a chain that has lost a race for an id. The pause lasts about as long
+/// as a few commits.
 const RACE_BACKOFF_NS_MAX: u64 = 50_000_000;
 
-/// The amount by which each attempt lengthens the longest pause of a chain that is in a wait queue of
-/// another region.
+/// For a chain in a wait queue of another region, each attempt lengthens the longest pause by this amount.
 const IN_QUEUE_BACKOFF_NS: u64 = 50_000_000;
 
 /// A chain's relation to its earlier attempts and to the other chains of its request.
@@ -36,8 +35,8 @@ pub(crate) struct IntentState {
     pub(crate) checks_ids: bool,
     /// True if the coordinator knows that the cluster has several groups.
     pub(crate) knows_siblings: bool,
-    /// True if the request mentions one of the chain's ids in several groups. The chain then runs alone, because its
-    /// check must see the outcome of every earlier chain and no later one.
+    /// True if the request mentions one of the chain's ids in several groups. The chain then runs alone, because its id
+    /// check must see the outcomes of all earlier chains, and of no later chain.
     pub(crate) shares_ids: bool,
     /// True if the events are those of all chains of the request.
     pub(crate) is_combined: bool,
@@ -49,7 +48,7 @@ pub(crate) struct IntentState {
     pub(crate) splits_from: Option<usize>,
     /// True if the chain's last event has the flag `linked`. That event is then sent to no group.
     pub(crate) is_open_ended: bool,
-    /// True if all earlier chains have ended, so that the chain can only wait for other requests.
+    /// True if all earlier chains of the request have ended. If this chain waits, it then waits for another request.
     pub(crate) is_first: bool,
     /// True if a group has answered the last request to reserve with "busy".
     pub(crate) is_blocked: bool,
@@ -59,14 +58,15 @@ pub(crate) struct IntentState {
     pub(crate) restarts: u32,
     /// The number of earlier attempts that sent requests to other regions.
     pub(crate) trips: u32,
-    /// True if this is the last attempt, which sends nothing to other regions. It only finds out
-    /// whether an event fails in a local group, as happens when a client repeats a chain. If none
-    /// fails, the chain is aborted.
+    /// True if this is the last attempt, which sends nothing to other regions.
+    ///
+    /// That attempt only finds out whether an event fails in a local group, as happens when a client repeats a chain.
+    /// If none fails, the chain is aborted.
     pub(crate) is_last: bool,
     /// True once the attempt has sent a request. Until then its decider can still be chosen.
     pub(crate) has_begun: bool,
-    /// The part whose ids another transaction held during an earlier attempt. It is reserved
-    /// before all others, so that the chain holds nothing while it waits.
+    /// The part whose ids were held by another transaction during an earlier attempt. That part is reserved before all
+    /// others, so that the chain holds nothing while it waits.
     pub(crate) contended: Option<usize>,
     /// The local time at which a group first made the chain wait for another request.
     pub(crate) waits_since: Option<u64>,
@@ -80,15 +80,15 @@ pub(crate) struct IntentState {
 }
 
 impl CommitAttempt {
-    /// Renumbers an attempt that combines all chains, so that its number differs from the one that its
-    /// first chain has when it runs alone.
+    /// Renumbers an attempt that combines all chains. Its number must differ from the number that the first chain has
+    /// when that chain runs alone.
     pub(crate) fn renumbered(mut self) -> Self {
         self.number = numbers::next(self.number, self.intents.fingerprint);
         self
     }
 
-    /// Adds the events for other regions to the part of the chain's first local group, so that the
-    /// group can check them against its rules.
+    /// Adds the events for other regions to the part of the chain's first local group, so that the group can check them
+    /// against its compliance rules.
     pub(super) fn with_outgoing(mut self) -> Self {
         let remote = self
             .parts
@@ -111,8 +111,10 @@ impl CommitAttempt {
         }
     }
 
-    /// Replaces the decider by its successor while the attempt is reserving in its own region. If a local
-    /// group has already recorded the old one, [`Self::adopt_recorded_decider`] handles the difference.
+    /// Replaces the decider by its successor (the cluster that was restored from it) while the attempt is reserving in
+    /// its own region.
+    ///
+    /// If a local group has already recorded the old decider, [`Self::adopt_recorded_decider`] handles the difference.
     pub(crate) fn replace_decider(&mut self, successors: &Successors) {
         let decider = &mut self.parts[self.decider];
         if self.step == CommitStep::Reserve && decider.positions.is_empty() {
@@ -120,8 +122,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the next attempt, if the record in the home group (the chain's first local group) says
-    /// that one follows.
+    /// Returns the next attempt, if the record in the home group (the chain's first local group) calls for another
+    /// attempt.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
         let status = self.parts[self.home_part].status();
         if !self.is_done() || !self.restarts_at(status) {
@@ -207,7 +209,7 @@ impl CommitAttempt {
         self.jitter_ns(longest)
     }
 
-    /// Returns a time below `longest` that differs between attempts.
+    /// Returns a pause shorter than `longest`. The pause varies from attempt to attempt.
     pub(crate) const fn jitter_ns(&self, longest: u64) -> u64 {
         (self.number >> 32) as u64 % longest
     }
@@ -234,7 +236,7 @@ impl CommitAttempt {
         self.is_done() && self.abort_reason.is_none()
     }
 
-    /// Returns whether the attempt is as it was before its first request.
+    /// Returns whether the attempt is still in its initial state, as before its first request.
     pub(crate) fn is_untouched(&self) -> bool {
         !self.is_blocked() && self.parts.iter().all(|part| part.answer.is_none())
     }
@@ -255,7 +257,7 @@ impl CommitAttempt {
     }
 
     /// If the part with this index is the deciding group and votes last, returns the other parts. In a chain that
-    /// checks its ids, it votes last only after that check.
+    /// checks its ids, the deciding group can vote last only after that check.
     pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
         let is_checked = !self.intents.checks_ids || self.checks.announced == Announced::Checked;
         let is_last_agent = at == self.decider && self.intents.has_last_agent && is_checked;
@@ -263,8 +265,8 @@ impl CommitAttempt {
         is_last_agent.then(|| others.filter_map(move |(other, part)| (other != at).then_some(part)))
     }
 
-    /// Returns the index of the failed event at which the request is to be split. It comes from the
-    /// deciding group's record, so that all coordinators of the request split it alike.
+    /// Returns the index of the failed event at which the request is to be split. The index comes from the deciding
+    /// group's record, so that all coordinators split the request at the same event.
     pub(crate) fn split_at(&self) -> Option<usize> {
         let decider = &self.parts[self.decider];
         let is_split = decider.state() == Some(State::Void) && decider.status() == SPLIT;
@@ -291,14 +293,15 @@ impl CommitAttempt {
         self.intents.restarts
     }
 
-    /// Returns whether the chain is retried without limit, as a chain within one cluster is.
+    /// Returns whether the chain is retried without limit. That is true of every chain within one cluster.
     pub(super) const fn persists(&self) -> bool {
         self.across.is_none()
     }
 
-    /// Returns whether an attempt that is voided with this status is followed by another. An
-    /// attempt that a resolver has voided is always retried, because it only timed out, and because
-    /// it may repeat a chain that was already posted.
+    /// Returns whether another attempt follows an attempt that is voided with this status.
+    ///
+    /// An attempt that a resolver has voided is always retried. It has only timed out, and it may be the repetition of
+    /// a chain that was already posted.
     fn restarts_at(&self, status: u32) -> bool {
         let persists = self.persists() || self.parts[self.home_part].was_abandoned();
         redirection(status).is_some()
@@ -311,7 +314,7 @@ impl CommitAttempt {
         (self.abort_reason).is_some_and(|(_, status)| self.restarts_at(status))
     }
 
-    /// Returns whether the chain has its final outcome, which some groups have yet to apply.
+    /// Returns whether the chain has its final outcome, but some groups have not applied that outcome yet.
     pub(crate) fn is_decided(&self) -> bool {
         self.step == CommitStep::Follow && !self.is_restarting()
     }

@@ -1,12 +1,12 @@
 //! Reroutes a chain whose ledgers have moved to other groups.
 //!
-//! The *directory* assigns ledgers to groups, and all coordinators of a request begin with the version
-//! of it that the request names. An attempt uses different groups than the previous attempt if, and
-//! only if, the record of the chain's first local group says [`MOVED`]. So all coordinators divide the
-//! events of each attempt alike, whichever newer versions they know.
+//! The *directory* assigns ledgers to groups, and all coordinators of a request begin with the directory version that
+//! the request names. An attempt uses different groups than the previous attempt if, and only if, the record of the
+//! chain's first local group says [`MOVED`]. So all coordinators assign an attempt's events to the same groups, even if
+//! some of them know newer versions.
 //!
-//! The only exception is a post or a void without a ledger, whose request names its pending transfer in several
-//! groups. If it fails in the wrong one, the record *redirects* it to the right one.
+//! The only exception is a post or a void that names no ledger, if its request mentions the pending transfer in several
+//! groups. If that event fails in the wrong group, the record *redirects* the event to the right group.
 
 use ledger::pieces::is_piece;
 use ledger::status::CreateTransferStatus;
@@ -36,9 +36,10 @@ impl CommitAttempt {
         self.intents.routing
     }
 
-    /// Returns the group of each event in the next attempt, after a void with this status. If an event is sent
-    /// elsewhere than its ledger says, it also returns the groups by ledger. After a ledger has moved, the chain starts
-    /// again from the groups by ledger.
+    /// Returns the group of each event for the attempt that follows a void with this status.
+    ///
+    /// If some event is redirected away from its ledger's group, a second list gives the group of each event's ledger.
+    /// After a ledger has moved, the chain drops its redirections and starts again from the ledgers' groups.
     pub(super) fn next_groups(&self, status: u32) -> (Vec<u64>, Option<Vec<u64>>) {
         let (mut groups, routed) = (self.groups(), self.routed_groups.clone());
         let failed = self.parts[self.home_part].answer;
@@ -64,8 +65,10 @@ impl CommitAttempt {
         }
     }
 
-    /// If the attempt waits for new groups, reassigns its events by the first later routing (assignment
-    /// of events to groups) that differs from its own. `newest` is the index of the last known routing.
+    /// Reassigns the events of an attempt that waits for new groups.
+    ///
+    /// It uses the first later routing (assignment of events to groups) that differs from the attempt's routing.
+    /// `newest` is the index of the last known routing.
     pub(crate) fn route(&mut self, groups_in: impl Fn(usize) -> Vec<u64>, newest: usize) {
         if self.routed_groups.is_some() {
             return;

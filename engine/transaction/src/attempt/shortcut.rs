@@ -1,9 +1,9 @@
 //! The steps of an attempt on the [shortcut](crate::routes), where the payee's region sends its
 //! vote straight to the deciding group.
 //!
-//! The shortcut is tried for one round. If the deciding group has no outcome after that, the
-//! attempt continues on the long path, where the coordinator passes on the payee's answer. Another
-//! coordinator of the same request may be doing that anyway.
+//! The shortcut is tried for one round. If the deciding group has no outcome after that, the attempt continues on the
+//! long path, where the coordinator passes on the payee's answer. Another coordinator of the same request may be using
+//! the long path anyway.
 
 use ledger::transaction::CONCEALED;
 
@@ -66,8 +66,7 @@ impl CommitAttempt {
             return None;
         }
         let step = self.outcome_at(self.decider)?;
-        // This attempt has not waited for the transaction that holds its ids, so the next needs no
-        // pause.
+        // This attempt has not waited for the transaction that holds its ids, so the next attempt needs no pause.
         self.parts.iter_mut().for_each(|part| part.is_held = false);
         Some(step)
     }

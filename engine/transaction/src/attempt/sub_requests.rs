@@ -12,8 +12,8 @@ use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::votes::REQUESTS_VOTE;
 
-/// The nanoseconds after which a waiting chain joins the wait queues of its accounts. Most waits end
-/// earlier, and then block no other chain. A payment between regions joins at once.
+/// The nanoseconds after which a waiting chain joins the wait queues of its accounts. Most waits end earlier, and so
+/// never block another chain. A payment between regions joins the queues at once.
 const QUEUE_AFTER_NS: u64 = 20_000_000;
 
 /// A sub-request from one chain to one of its groups. The coordinator batches it with those of
@@ -91,7 +91,8 @@ impl CommitAttempt {
         (self.before_last_agent(at)).is_some_and(|mut others| others.all(has_agreed))
     }
 
-    /// Returns the part that must reserve before the others, because it was contended.
+    /// Returns the part that must reserve before the others, because another transaction held its ids in an earlier
+    /// attempt.
     pub(super) fn only(&self) -> Option<usize> {
         let contended = self.intents.contended;
         contended.filter(|at| self.parts[*at].is_open())
@@ -114,9 +115,10 @@ impl CommitAttempt {
             .collect()
     }
 
-    /// Returns the notifications that keep resolvers from voiding the attempt's local intents. A
-    /// payment between regions that awaits its decision is not renewed, so that its age reveals how
-    /// long it has waited.
+    /// Returns the notifications that renew the attempt's local intents, so that resolvers do not void them.
+    ///
+    /// A payment between regions is not renewed while it awaits its decision, so that its age shows how long it has
+    /// waited.
     pub(crate) fn renewals(&self) -> impl Iterator<Item = SubRequest> {
         let renewal = Resolve {
             number: self.number.into(),
@@ -191,9 +193,9 @@ impl CommitAttempt {
         } else if self.has_accounts() && self.links_groups() {
             context.groups.set(self.parts.len() as u16);
         }
-        // A group's record of the transaction can name only one partner, which is a remote group that
-        // is later checked for data loss. If the chain has several remote groups, the transaction
-        // number selects one, so that each of them is named by some transactions.
+        // A group's record of the transaction can name only one partner, which is a remote group that is later checked
+        // for data loss. If the chain has several remote groups, the transaction number selects the partner, so that
+        // every remote group is checked for some transactions.
         let partners = || {
             self.parts
                 .iter()
@@ -206,7 +208,8 @@ impl CommitAttempt {
         context
     }
 
-    /// Returns whether an event is linked to a next one in another group. Accounts have that flag at the same offset.
+    /// Returns whether some event is linked to a following event in another group. Accounts have the flag `linked` at
+    /// the same offset as transfers.
     fn links_groups(&self) -> bool {
         let leaves = |part: &Part| {
             let mut runs = part.positions.chunk_by(|one, next| one + 1 == *next);

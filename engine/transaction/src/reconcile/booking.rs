@@ -1,9 +1,9 @@
 //! Books the counter-entries of payments that have lost a part, so that the regions' settlement
 //! accounts agree.
 //!
-//! A counter-entry moves a posted amount from a settlement account to the ledger's suspense
-//! account. No customer's account changes. Its id follows from the payment's number, the original
-//! transfer and the number of earlier attempts, so no run books it twice.
+//! A counter-entry moves a posted amount from a settlement account to the ledger's suspense account. No customer's
+//! account changes. The counter-entry's id follows from the payment's number, the original transfer and the number of
+//! earlier attempts, so no counter-entry is booked twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,20 +20,22 @@ use crate::reconcile::{Case, Entry, Interrupted, Leg, Obstacle};
 use crate::regions::{Region, Regions};
 use crate::{address, numbers};
 
-/// The number of attempts whose ids are looked up before a counter-entry is booked. A dry run
-/// reports an entry that needed more attempts as new.
+/// Before a counter-entry is booked, the ids of this many attempts are looked up. If an earlier run needed more
+/// attempts, a dry run reports the entry as new.
 const ATTEMPTS_LOOKED_UP: u32 = 8;
 
-/// The number of times that a counter-entry is sent again while its result depends on an open chain. Each takes a
-/// commit. There is a limit, because the chain may be one that only a later step of this reconciliation ends.
+/// How often a counter-entry is sent again while its result depends on an open chain.
+///
+/// Each retry takes one commit. The retries are limited, because that chain may end only in a later step of this
+/// reconciliation.
 const WAITS_MAX: u32 = 200;
 
 /// A counter-entry that the repair of a payment needs.
 struct Due {
     case: usize,
     leg: usize,
-    /// The first value is true if the correcting transfer must reverse the amount on the debit account of
-    /// the original transfer. The second says the same for its credit account.
+    /// Whether the counter-entry must reverse the amount on the original transfer's debit account (first value) and on
+    /// its credit account (second value).
     sides: [bool; 2],
     attempt: u32,
     waits: u32,
@@ -95,7 +97,8 @@ impl Bookkeeper {
         })
     }
 
-    /// Returns the group that has a leg's ledger now. A split may have given it to a later group.
+    /// Returns the group that now has the ledger of a leg (one transfer of a payment). A split may have moved the
+    /// ledger to a new group.
     fn group_of(&self, leg: &Leg) -> u64 {
         let ledger = leg.transfer.ledger.get();
         let found = self
@@ -128,8 +131,8 @@ impl Bookkeeper {
         })
     }
 
-    /// Returns whether a whole region has lost a payment, and the map of regions does not name the
-    /// settlement account on which the others have recorded their debt with that region.
+    /// Returns whether a whole region has lost a payment, but the map of regions lacks the settlement account on which
+    /// the other regions have recorded their debt with that region.
     fn has_unlisted_debt(&self, legs: &[Leg], payment: &Payment) -> bool {
         let groups: BTreeSet<u64> = legs.iter().map(|leg| leg.group).collect();
         let groups_in = |region: &Region| {
@@ -159,9 +162,8 @@ impl Bookkeeper {
 
     /// Returns, for each leg, whether its debit account and its credit account must be cleared.
     ///
-    /// A debt between two regions stays booked if both have certainly kept all their parts of the
-    /// payment. Any other debt is reversed wherever it is recorded, so both regions agree no matter
-    /// which part is lost.
+    /// A debt between two regions stays booked if both have certainly kept all their parts of the payment. Any other
+    /// debt is reversed in every region that has recorded it, so both regions agree no matter which part is lost.
     fn sides(&self, case: &Case, payment: &Payment) -> Result<Vec<[bool; 2]>, Obstacle> {
         let (legs, lacking) = (&case.legs, payment.lacking(&self.map));
         let counterparties: Vec<_> = legs.iter().map(|leg| self.counterparties(leg)).collect();
@@ -228,8 +230,8 @@ impl Bookkeeper {
         })
     }
 
-    /// Books the counter-entries of partial payments. The transfers of a region that has settled the loss by
-    /// hand only get the entries of earlier runs attached.
+    /// Books the counter-entries of partial payments. In a region that has settled the loss by hand, nothing is booked,
+    /// and the report only shows the counter-entries of earlier runs.
     pub(super) async fn book(
         &self,
         mut cases: Vec<(&mut Case, &Payment)>,
@@ -279,9 +281,8 @@ impl Bookkeeper {
         Ok(())
     }
 
-    /// Attaches the counter-entries of earlier runs to their transfers. A debit or credit account still
-    /// needs a counter-entry only if those entries have not cleared it, which can happen after a second
-    /// loss of data.
+    /// Attaches the counter-entries of earlier runs to their transfers. An account needs a further counter-entry only
+    /// if the earlier entries have not cleared it. That can happen after a second loss of data.
     async fn find_earlier(
         &self,
         cases: &mut [&mut Case],
@@ -365,7 +366,7 @@ impl Bookkeeper {
                         due.attempt += 1;
                         again.push(due);
                     }
-                    // A request without a session gets this status instead of waiting for an open chain.
+                    // A request without a session does not wait for an open chain, and gets this status instead.
                     CreateTransferStatus::PendingsFull if due.waits < WAITS_MAX => {
                         due.waits += 1;
                         again.push(due);

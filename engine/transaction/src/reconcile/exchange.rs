@@ -1,4 +1,4 @@
-//! The port through which a reconciliation, which is an `async` procedure, reaches the groups.
+//! The interface through which a reconciliation, which is an `async` procedure, sends requests to the groups.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::reconcile::Interrupted;
 /// The elements of requests or replies, by the address of their group.
 pub(super) type ByGroup<T> = BTreeMap<u64, Vec<T>>;
 
-/// The port for rounds of requests, which get one answer or `None` for each. Clones share it.
+/// Sends rounds of requests, and returns an answer or `None` for each request. Clones share the same channel.
 #[derive(Clone, Default)]
 pub(super) struct Exchange(pub(super) Port<Vec<Ask>, Vec<Option<Vec<u8>>>>);
 

@@ -1,4 +1,5 @@
-//! The parts of one payment as all groups have reported them, and the repair that follows from them.
+//! The parts of one payment as the groups have reported them, and the repair that those parts call for. A *part* is one
+//! group's share of the payment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,8 +72,8 @@ impl Payment {
         (groups.unwrap_or(0) as usize).saturating_sub(posted().count())
     }
 
-    /// Returns the clusters in which the lacking parts may have been. A part names only two other groups,
-    /// so a further one may be in any cluster that has a group without a post.
+    /// Returns the clusters that may have lost the missing parts. A part names only two other groups, so any further
+    /// part may have been in any cluster that has a group without a post.
     pub(super) fn possible_losers(&self, map: &Regions) -> BTreeSet<u32> {
         let lacks_post = |group: &u64| {
             keeps_ledgers(map, *group) && self.0.get(group).is_none_or(|it| !it.is(State::Posted))
@@ -96,8 +97,7 @@ impl Payment {
         })
     }
 
-    /// Returns the cluster for whose decision an open part waits, if the map of regions lacks that
-    /// cluster.
+    /// If an open part waits for the decision of a cluster that the map of regions lacks, returns that cluster.
     pub(super) fn unknown_decider(&self, map: &Regions) -> Option<u32> {
         let mut deciders = self
             .parts(State::Reserved)
@@ -138,14 +138,14 @@ impl Payment {
         self.parts(State::Reserved).filter_map(next).collect()
     }
 
-    /// Returns the requests that leave a tombstone in those of `groups` that have no part. A late
-    /// coordinator could otherwise restore a lost part after its counter-entry has been booked.
+    /// Returns the requests that leave a tombstone in each of `groups` that has no part of the payment. A late
+    /// coordinator could otherwise recreate a lost part after its counter-entry has been booked.
     pub(super) fn fences(&self, number: u128, groups: &[u64]) -> Vec<(u64, Resolve)> {
         let unfenced = groups.iter().filter(|group| !self.0.contains_key(group));
         unfenced.map(|group| (*group, void(number))).collect()
     }
 
-    /// Changes the state of the open parts in this view only, for a dry run.
+    /// Changes the state of the open parts in memory only, as a dry run needs.
     pub(super) fn assume(&mut self, state: State) {
         let open = self.0.values_mut().filter(|part| part.is(State::Reserved));
         open.for_each(|part| part.state.set(state as u32));

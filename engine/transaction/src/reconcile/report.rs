@@ -14,18 +14,18 @@ pub struct Report {
     /// The number of posted parts that cannot be compared, because they were posted below format level
     /// 5 or involve a cluster that has left the map of regions.
     pub unchecked: u64,
-    /// The time before which no post was checked, because a region has accepted the loss of old rows.
+    /// Posts before this time were not checked, because a region has accepted the loss of old rows.
     pub lost_before: Option<u64>,
     /// The clusters that the checked payments name, but that the map of regions does not list, not even
     /// in `succeeds` or in `lost`. Any of those payments may be partial.
     pub unknown: BTreeSet<u32>,
     /// The payments that needed a repair, oldest first.
     pub cases: Vec<Case>,
-    /// The timestamp of the oldest payment that a remote participant has lost, if it lies before the
+    /// The timestamp of the oldest payment that a remote participant has lost, if that payment is older than the
     /// checked period.
     pub missed: Option<u64>,
-    /// The clusters that refused to dismiss their `region_went_back` report, each with the remote
-    /// cluster that the report is about.
+    /// The clusters that refused to dismiss their `region_went_back` report. Each is paired with the remote cluster
+    /// that the report is about.
     pub undismissed: BTreeSet<(u32, u32)>,
 }
 
@@ -51,8 +51,10 @@ pub struct Case {
     pub outcome: Outcome,
     /// The transfers that were posted or, if the payment was voided, those that were reserved.
     pub legs: Vec<Leg>,
-    /// True if the payment is partial, and every region that would need a counter-entry has declared the loss
-    /// settled by hand. Such a region gets no new counter-entry, whether or not the others have done the same.
+    /// True if the payment is partial, and every region that would need a counter-entry has declared the loss settled
+    /// by hand.
+    ///
+    /// A region that has declared this gets no new counter-entry, whatever the other regions have declared.
     pub is_settled_by_hand: bool,
     /// The reason why the repair is incomplete.
     pub obstacle: Option<Obstacle>,
@@ -66,7 +68,7 @@ pub enum Outcome {
     Posted,
     /// The open parts were voided, so the payment is absent.
     Voided,
-    /// A part is posted and another is gone. Every later run over this period lists it again.
+    /// One part is posted and another part is lost. Every later run over this period lists the payment again.
     Partial,
 }
 
@@ -88,7 +90,7 @@ pub struct Leg {
 pub struct Entry {
     /// The booked transfer. Its `user_data_128` is the id of the original transfer.
     pub transfer: Transfer,
-    /// False if an earlier run has booked it.
+    /// False if an earlier run has booked the counter-entry.
     pub is_new: bool,
 }
 

@@ -1,8 +1,8 @@
 //! The procedure of a reconciliation: it finds suspect payments, and repairs them a page at a time.
 //!
-//! The groups answer at different times, so one round of answers can show a post in one group and
-//! nothing in another although nothing is lost. A part counts as lost only if it is missing in a round
-//! that began after a post was seen, because every group reserves before any group posts.
+//! The groups answer at different times, so one round of answers can show a post in one group and no part in another
+//! group, although nothing is lost. A part counts as lost only if it is missing in a round that began after a post was
+//! seen, because every group reserves before any group posts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +25,8 @@ use crate::{Ask, address};
 
 /// The maximum number of open transactions in a page.
 const PAGE: u32 = 4_000;
-/// The maximum number of rounds for one payment. It is reached only if a group has no room to record
-/// the outcome.
+/// The maximum number of rounds for one payment. The limit is reached only if a group has no room to record the
+/// outcome.
 const ROUNDS_MAX: usize = 8;
 
 /// The state of the repair of one payment.
@@ -76,8 +76,8 @@ impl ReconciliationRun {
             Bookkeeper::new(&self.map, &self.exchange, self.options.is_dry_run).await?;
         self.settlements =
             Settlements::read(&self.map, &self.exchange, &self.ledger_groups).await?;
-        // List the open parts before the posted ones, so that a part that a resolver posts
-        // meanwhile appears in at least one list.
+        // List the open parts before the posted parts. If a resolver posts a part meanwhile, that part then appears in
+        // at least one list.
         for group in self.groups.clone() {
             self.check_open(group, &bookkeeper).await?;
         }
@@ -144,8 +144,9 @@ impl ReconciliationRun {
         }
     }
 
-    /// Returns the numbers of a group's posted parts whose payments may be partial. It queries only the
-    /// groups that the parts name, which for most payments are all that have transfers.
+    /// Returns the transaction numbers of a group's posted parts whose payments may be partial.
+    ///
+    /// This queries only the groups that the parts name. For most payments, those are all the groups with transfers.
     async fn suspects(&self, group: u64, page: &[PaymentPart]) -> Result<Vec<u128>, Interrupted> {
         let mut queries = ByGroup::new();
         for part in page {
@@ -261,7 +262,7 @@ impl ReconciliationRun {
         Some(writes).filter(|writes| !writes.is_empty())
     }
 
-    /// Returns the report entry for a payment without its transfers, or `None` if it needed no
+    /// Returns a payment's report entry, which does not list the transfers yet. Returns `None` if the payment needed no
     /// repair.
     fn case_of(&self, number: u128, suspect: &Suspect, is_stuck: bool) -> Option<Case> {
         let payment = &suspect.payment;
@@ -325,8 +326,8 @@ impl ReconciliationRun {
         lacking.map_or(Ok(()), |group| Err(Interrupted { group }))
     }
 
-    /// Reads the transfers of the payments' parts that are in this state. Returns the transfers by
-    /// payment and, if a transfer is missing, a group in which it is missing.
+    /// Reads the transfers of the payments' parts that are in this state. Returns the transfers by payment. If some
+    /// transfer is missing, it also returns a group that lacks a transfer.
     async fn legs(
         &self,
         payments: impl Iterator<Item = &Payment>,
@@ -350,7 +351,7 @@ impl ReconciliationRun {
             for reservation in reservations {
                 let position = wanted.remove(&(group, reservation.id.get()));
                 let (number, timestamp) = position.ok_or(Interrupted { group })?;
-                // Skip a piece of details, which counts as an event but moves no money.
+                // Skip a piece of details (extra data for an event), which counts as an event but moves no money.
                 if reservation.pending_id == 0 {
                     continue;
                 }
@@ -371,8 +372,8 @@ impl ReconciliationRun {
         Ok((legs, wanted.keys().next().map(|(group, _)| *group)))
     }
 
-    /// Returns, for each group, the payments that its partners (the remote participants) lack. They
-    /// include those that the group's own check has not yet marked as missing.
+    /// Returns, for each group, the payments that its partners (the remote participants) lack. The result includes
+    /// payments that the group's own check has not yet marked as missing.
     async fn missing_payments(&self) -> Result<ByGroup<PartnerPayment>, Interrupted> {
         let mut missing = ByGroup::new();
         for &group in &self.groups {

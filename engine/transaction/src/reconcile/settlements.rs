@@ -1,8 +1,8 @@
 //! The losses that operators have settled by hand, which a reconciliation must not book again.
 //!
-//! A region records such a settlement with the cluster that lost the payments, and with a time. It covers
-//! every payment that the region posted up to that time and whose part in that cluster is gone. The
-//! region cannot list those payments, because it checks only a sample of them.
+//! A region's record of such a settlement names the cluster that lost the payments, and a time. The settlement covers
+//! every payment that the region posted up to that time and that the named cluster has lost. The region cannot list
+//! those payments, because it checks only a sample of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ use crate::reconcile::exchange::Exchange;
 use crate::reconcile::payment::Payment;
 use crate::regions::Regions;
 
-/// The time of the latest settlement, by the current numbers of the cluster that has recorded it and of
-/// the cluster that lost the payments.
+/// The time of the latest settlement for each pair of clusters: the cluster that recorded the settlement, and the
+/// cluster that lost the payments. Both are identified by their current numbers.
 #[derive(Default)]
 pub(super) struct Settlements(BTreeMap<(u32, u32), u64>);
 

@@ -20,7 +20,7 @@ pub enum Harm {
         "it gives region {0} another cluster than {1}, and neither `succeeds` nor `lost` names that number"
     )]
     ClusterChanges(String, u64),
-    /// A cluster has another number of groups.
+    /// The new map changes a cluster's number of groups.
     #[error(
         "it changes the groups of region {0} from {1}, which would send payments to the wrong group"
     )]
@@ -97,9 +97,10 @@ impl Regions {
         Ok(())
     }
 
-    /// Returns the first ledger of the previous map's region `old` that this map does not assign to the
-    /// same cluster or its successor. If this map has neither cluster, any ledger of `old` that it
-    /// still assigns counts as moved.
+    /// Returns the first ledger that this map has moved away from `old`, a region of the previous map.
+    ///
+    /// A ledger has moved unless this map assigns it to the same cluster or to that cluster's successor. If this map
+    /// has neither cluster, every ledger of `old` that it assigns to any region counts as moved.
     fn first_moved(&self, old: &Region, heir: Option<&Region>) -> Option<u32> {
         let owner = |ledger| self.keeper_of(ledger).map(|index| self.all[index].cluster);
         // A ledger's region changes only where a range begins or ends.

@@ -36,8 +36,8 @@ impl Eq for Site {}
 pub struct Placement {
     /// The names of the sites at which the region's nodes are, or may be.
     pub sites: Vec<String>,
-    /// The names of the only decision clusters that the region uses, in its order. With `None` it uses
-    /// all of them, the nearest first.
+    /// The names of the decision clusters that the region uses, in its order of preference. With `None`, the region
+    /// uses all decision clusters, the nearest first.
     pub deciders: Option<Vec<String>>,
 }
 

@@ -1,19 +1,20 @@
 //! Lets long requests that contend for the same accounts run one after another.
 //!
-//! Two such requests make each other's results uncertain at every chain, so together they are many times
-//! slower than in turn. A request that waits for another one twice within a few chains therefore releases its
-//! intents, ends its current chain, and *rests*. The rests grow exponentially, as after collisions on a network. A
-//! request that has been advancing freely does not rest at its first wait, so it keeps its turn.
+//! Two such requests make each other's results uncertain at every chain, so running them together is many times slower
+//! than running them one after another. A request that waits for another one twice within a few chains therefore
+//! releases its intents, ends its current chain, and *rests* (backs off). The rests grow exponentially, as after
+//! collisions on a network. A request that has been advancing freely does not rest at its first wait, so it keeps its
+//! turn.
 //!
-//! When many such requests collide, their waiting chains end one at a time, each after a pause, and no request
-//! advances meanwhile. A request whose caller knows of an older competitor therefore rests at its first wait, before it
-//! joins a queue.
+//! When many such requests collide, their waiting chains end one at a time, each after a pause, and no request advances
+//! meanwhile. So if the caller knows of an older competing request, this request rests at its first wait, before it
+//! joins a wait queue.
 
 use crate::attempt::CommitAttempt;
 use crate::sequence::IntentCoordinator;
 
-/// The number of remaining chains from which a request is long. A wait within this many chains of the
-/// last one counts as repeated.
+/// A request is long if at least this many of its chains remain. A wait counts as repeated if it comes within this many
+/// chains of the previous wait.
 const LONG_CHAINS: usize = 32;
 /// The bounds of a rest, in nanoseconds, before the jitter shortens it by up to half.
 const REST_NS_MIN: u64 = 8_000_000;
@@ -21,8 +22,8 @@ const REST_NS_MAX: u64 = 512_000_000;
 /// The number of rests after which a request stops resting. A steady stream of short requests never leaves the
 /// accounts free, so resting must not delay a request by more than a few seconds.
 const RESTS_MAX: u32 = 12;
-/// After a request has waited for another, its window starts at one chain, and grows by one whenever this
-/// many chains have ended.
+/// After a request has waited for another request, its window (the number of chains that a round may send) starts at
+/// one. The window grows by one whenever this many chains have ended.
 const CHAINS_PER_INTENT: usize = 4;
 
 /// A request's waits for other requests.
@@ -74,18 +75,19 @@ impl IntentCoordinator {
         self.contention.pause_ns > 0
     }
 
-    /// Tells the coordinator whether its caller runs an older long request, which is the likely cause of a wait.
+    /// Tells the coordinator whether its caller is also running an older long request. If this request has to wait, the
+    /// older request is the likely cause.
     pub const fn set_outranked(&mut self, is_outranked: bool) {
         self.contention.is_outranked = is_outranked;
     }
 
-    /// Returns whether the first chain that has not ended has had to wait for another request.
+    /// Returns whether the first unfinished chain has had to wait for another request.
     pub(super) fn has_waited(&self) -> bool {
         (self.chains.get(self.first)).is_some_and(CommitAttempt::has_waited)
     }
 
     /// Releases all intents and schedules a pause, if an older request has priority. The current chain has just begun
-    /// to wait, so it has no place in a queue, where it would block others during the pause.
+    /// to wait, so it has not joined a wait queue yet, and blocks nobody during the pause.
     pub(super) fn give_way(&mut self) {
         let (first, is_long, contention) = (self.first, self.is_long(), &mut self.contention);
         let is_due = contention.is_outranked && is_long && contention.rests < RESTS_MAX;
@@ -131,7 +133,7 @@ impl IntentCoordinator {
         if let Some(next) = open.first().filter(|_| is_free) {
             (contention.owes_rest, contention.rests) = (false, contention.rests + 1);
             contention.pause_ns = contention.rest_ns - next.jitter_ns(contention.rest_ns / 2);
-            // The caller wakes such a request when its turn has come, so it begins afresh.
+            // The caller wakes an outranked request when its turn has come, so the request begins afresh.
             if std::mem::take(&mut contention.rests_at_once) {
                 (contention.waited_at, contention.rest_ns) = (None, 0);
             }

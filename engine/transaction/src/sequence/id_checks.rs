@@ -79,9 +79,11 @@ impl IntentCoordinator {
         Ok(waits)
     }
 
+    /// Takes the groups' answers about the chains' transfer ids.
+    ///
     /// A session that has claimed one of the ids may belong to a client that has gone, so the chains revoke the claim
-    /// and ask again. The chains are already prepared, so any session that claims the ids later sees them and gives
-    /// way.
+    /// and ask again. The chains are already prepared, so any session that claims the ids later sees the chains and
+    /// gives way.
     fn transfer_ids_checked<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> bool {
         let is_claimed = |answer: &B| id_check::is_claimed(answer.as_ref());
         if answers.iter().any(is_claimed) {

@@ -67,7 +67,7 @@ struct Coordinator {
 pub(super) struct Scenario {
     /// For each coordinator, the cluster that makes the commit decision according to its map of regions.
     pub(super) maps: &'static [u8],
-    /// The groups of a cluster that may be restored once, and whether the restored cluster gets a new
+    /// The groups of a cluster that may be restored once. The next field says whether the restored cluster gets a new
     /// number.
     pub(super) restored: &'static [u8],
     pub(super) has_successor: bool,
@@ -101,7 +101,7 @@ impl Coordinator {
             CommitStep::HomeGroup => return vec![(GATE, Request::Delegate)],
             CommitStep::Decide => vec![self.decider],
             CommitStep::Follow => vec![GATE, LOCAL],
-            // These are the notifications, for whose answers nobody waits.
+            // The last step sends the notifications, and nobody waits for their answers.
             CommitStep::Done => vec![PAYEE],
             CommitStep::Crashed => Vec::new(),
         };
@@ -223,7 +223,7 @@ impl System {
         self.groups[usize::from(group)]
     }
 
-    /// Returns the number of groups with transfers that are in this state.
+    /// Returns how many of the groups with transfers are in this state.
     fn parts(&self, state: State) -> u8 {
         PARTS
             .iter()
@@ -231,7 +231,7 @@ impl System {
             .count() as u8
     }
 
-    /// Returns whether each finished coordinator has reported to its client that the payment is made.
+    /// Returns, for each finished coordinator, whether it has told its client that the payment was made.
     pub(super) fn reported_outcomes(&self) -> impl Iterator<Item = bool> {
         let done = self
             .coordinators
@@ -275,7 +275,8 @@ impl System {
         self.is_restored && scenario.has_successor && scenario.restored.contains(&group)
     }
 
-    /// Returns the states after any request is delivered, with or without its answer.
+    /// Appends to `next` each state that can follow when one request of a coordinator is delivered. The request's
+    /// answer may arrive or be lost.
     pub(super) fn coordinate(&self, scenario: &Scenario, next: &mut Vec<Self>) {
         for (at, coordinator) in self.coordinators.iter().enumerate() {
             let late = (0..5).filter(|group| coordinator.late >> group & 1 == 1);
@@ -310,7 +311,7 @@ impl System {
         }
     }
 
-    /// Returns the states after a resolver has queried a decider or the home group.
+    /// Appends to `next` each state that can follow when a resolver queries a decider or the home group.
     pub(super) fn resolve(&self, scenario: &Scenario, next: &mut Vec<Self>) {
         for group in (0..5).filter(|group| self.at(*group).state == State::Open) {
             let decider = match scenario.fault {
@@ -345,7 +346,8 @@ impl System {
         }
     }
 
-    /// Returns the states after a restore, which takes each group back to any earlier state.
+    /// Appends to `next` each state that can follow a restore, which takes each restored group back to any earlier
+    /// state.
     pub(super) fn restore(&self, scenario: &Scenario, next: &mut Vec<Self>) {
         if self.is_restored || scenario.restored.is_empty() {
             return;
@@ -380,7 +382,8 @@ impl System {
         }
     }
 
-    /// Returns the states after a reconciliation has read all groups and made one write, or ended.
+    /// Appends to `next` each state that can follow when a reconciliation reads all groups and then makes one write or
+    /// ends.
     pub(super) fn reconcile(&self, scenario: &Scenario, next: &mut Vec<Self>) {
         if !self.is_restored || self.reconciled.is_some() {
             return;

@@ -17,7 +17,8 @@ use crate::bank::seeds;
 
 const CREATED: u32 = S::Created.number();
 
-/// Returns an exchange and ten payments with the ids from `first` on. The group of the ledger `own` decides them.
+/// Returns a currency exchange and ten payments, with ids that begin at `first`. The group of the ledger `own` is their
+/// decider.
 fn request(first: u128, own: u128) -> Vec<Transfer> {
     let (here, there) = (1_000 * own, 1_000 * (3 - own));
     let exchange = [

@@ -14,7 +14,7 @@ use crate::bank::seeds;
 /// A chain with the statuses in its reply.
 type Answered = (Vec<Transfer>, Vec<u32>);
 
-/// Returns a cluster. For every second seed, its coordinators split even small requests.
+/// Returns a cluster. With every other seed, its coordinators split even small requests.
 fn cluster(groups: u64, random: &Events, seed: u64) -> Cluster {
     split_small_requests(!seed.is_multiple_of(2));
     Cluster::new(groups, &random.accounts())

@@ -1,4 +1,5 @@
-//! Tests that a cut which is found while chains are posted has each chain whole or not at all.
+//! Tests that a cut (a snapshot of all groups) contains each chain completely or not at all, even if chains are posted
+//! during the search for the cut.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::cut::{self, GroupCut};
@@ -24,7 +25,7 @@ struct Busy {
     cluster: Cluster,
     random: Events,
     running: Vec<(Vec<Transfer>, Coordinator)>,
-    /// The chains that were created by the requests which have ended.
+    /// The chains that the finished requests have created.
     created: Vec<Vec<Transfer>>,
     requests: u64,
 }
@@ -69,7 +70,7 @@ impl Busy {
         }
     }
 
-    /// Reads a group after a few messages of the writers.
+    /// Delivers a few messages of the writers, and then reads from a group.
     fn read(&mut self, group: u64, operation: u8, body: &[u8]) -> Vec<u8> {
         for _ in 0..self.random.below(4) {
             while self.running.len() < 3 {
@@ -138,7 +139,7 @@ impl Busy {
         [pending, posted, closings]
     }
 
-    /// Checks that an account has exactly the effects of these transfers, and keeps its limit.
+    /// Checks that an account shows exactly the effects of these transfers, and is within its balance limit.
     fn check(&self, account: &Account, transfers: &[Transfer]) {
         let debits = transfers
             .iter()

@@ -15,8 +15,7 @@ pub(crate) fn ledger_of(id: u128) -> u32 {
 pub(crate) struct Events {
     random: ChaCha8Rng,
     accounts: u64,
-    /// One in this many events is unusual. A request without such events succeeds as a single
-    /// transaction.
+    /// One in this many events is unusual. A request without unusual events succeeds as a single transaction.
     calm: u64,
     ids: u64,
     pendings: Vec<Transfer>,
@@ -38,7 +37,7 @@ impl Events {
         self.random.next_u64() % bound
     }
 
-    /// Returns the accounts, of which a third limit their debits and some their credits.
+    /// Returns the accounts. A third of them have a limit on their debits, and some have a limit on their credits.
     pub(crate) fn accounts(&self) -> Vec<Account> {
         let account = |at: u64| {
             let id = u128::from(LEDGERS + at);

@@ -15,7 +15,7 @@ const CUSTOMER: u128 = 1_003;
 /// The number of payments in a request, of which every tenth is an exchange.
 const PAYMENTS: u128 = 1_000;
 
-/// Returns payments in group 1, which begin with an exchange. The events at the indexes `failing`
+/// Returns a request of payments in group 1 that begins with a currency exchange. The events at the indexes `failing`
 /// overdraw an account.
 fn request(failing: &[usize]) -> Vec<Transfer> {
     let payment = |at: u128| match at % 10 {
@@ -35,8 +35,8 @@ fn request(failing: &[usize]) -> Vec<Transfer> {
     events
 }
 
-/// Runs such a request, and returns its rounds and the number of events that it has sent to group 1.
-/// It returns `None` if the statuses are not those of a single group.
+/// Runs the result of `request`. Returns the number of rounds, and the number of events that were sent to group 1.
+/// Returns `None` if the statuses differ from those that a single group gives.
 fn cost_of(failing: &[usize]) -> Option<(u32, usize)> {
     transaction::sequence::split_small_requests(true);
     let (mut many, events) = (bank(2), request(failing));
@@ -103,8 +103,8 @@ fn a_last_agent_that_overrules_another_group_is_noticed() {
     assert_eq!(cost_of(&[551]), None);
 }
 
-/// Returns the status of a payment in the deciding group that needs money which another open
-/// transaction has reserved.
+/// Returns the status of a payment in the deciding group, when another open transaction has reserved the money that the
+/// payment needs.
 fn status_beside_an_intent() -> u32 {
     let mut bank = bank(2);
     bank.create(1, &[pay(1, 1_001, CUSTOMER, 10, F::NONE)]);

@@ -10,12 +10,12 @@ use super::{bank, pay, statuses};
 use crate::bank::LIMITS;
 use crate::carriers::{Mutant, plant};
 
-/// Runs a slow request beside the resolvers, and returns the number of its voided transactions.
+/// Runs a slow request while the resolvers run, and returns how many of the request's transactions were voided.
 fn voids_of_a_slow_request() -> usize {
     let mut bank = bank(2);
     bank.create(1, &[pay(1, 1_001, 1_003, 5, F::NONE)]);
-    // In group 1 each chain spends the money that the previous one has moved, while group 0 accepts the
-    // parts of all chains at once.
+    // In group 1, each chain spends the money that the previous chain has moved. Group 0 accepts the parts of all
+    // chains at once.
     let chain = |at: u128| {
         let (from, to) = (1_003 + at % 2, 1_004 - at % 2);
         [

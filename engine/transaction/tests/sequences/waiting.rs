@@ -1,4 +1,4 @@
-//! An event waits only for what it depends on, and waiting events are served in order.
+//! Tests that an event waits only for the transactions that it depends on, and that waiting events are served in order.
 
 use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
@@ -42,8 +42,8 @@ fn sweep() -> [Transfer; 1] {
     [pay(2, CUSTOMER, 1_001, 10, F::BALANCING_DEBIT)]
 }
 
-/// Returns the number of exchanges that begin before a balancing transfer gets its turn. Each begins before
-/// the previous one ends.
+/// Returns the number of currency exchanges that begin before a balancing transfer gets its turn. Each exchange begins
+/// before the previous exchange ends.
 fn exchanges_before_a_balancing_transfer() -> Option<u64> {
     let mut bank = funded();
     let mut open = begin_exchange(&mut bank, 1, 1);

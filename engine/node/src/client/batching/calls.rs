@@ -155,7 +155,7 @@ impl Drop for Room {
     }
 }
 
-/// The key of one queue of runs, which consists of their group and whether they are reads.
+/// The key of one queue of runs. Each group has one lane for reads and one for writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lane {
     pub(super) group: GroupId,

@@ -16,14 +16,14 @@ use shard::peers::encryption::{Encryption, Samples};
 use crate::config::error::EngineError;
 use crate::storage::keys::FolderKeys;
 
-/// The number of rounds, of a second each, after which a key service is called again for a peer's
-/// sample key that it failed to unwrap.
+/// If a key service fails to unwrap a peer's sample key, it is called again after this many rounds. A round lasts one
+/// second.
 const RETRY_ROUNDS: u64 = 60;
 
 /// This node's wrapped sample key, and the peers whose sample keys it cannot unwrap.
 type Findings = (Vec<u8>, BTreeSet<NodeId>);
 
-/// The way in which a node encrypts, from which each of its cores gets its settings.
+/// A node's encryption setup, from which each of its cores gets its settings.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeEncryption {
     of_disk: bool,
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    /// A key service that counts its calls. It is unavailable for the sample `away`, and refuses `other`.
+    /// A key service that counts its calls. It is unavailable for the sample `away`, and refuses the sample `other`.
     struct Service(Arc<AtomicU32>);
 
     impl KeyKeeper for Service {

@@ -9,8 +9,8 @@ use rustix::process::{DumpableBehavior, Resource, getrlimit, set_dumpable_behavi
 
 use crate::telemetry::notices::keep_read_count_open;
 
-/// Stops the kernel from writing a core dump of this process, and other processes of the same user
-/// from reading its memory.
+/// Stops the kernel from writing a core dump of this process. It also stops other processes of the same user from
+/// reading this process's memory.
 ///
 /// A key provider calls this function, and so does a node that has any key. A program that is only
 /// a client decides for itself, and should call it before it opens its certificate.

@@ -20,7 +20,7 @@ pub enum KeysError {
     /// The key file is invalid, is open to other users, or lacks the required key.
     #[error("{0}: {1}")]
     File(PathBuf, KeyError),
-    /// The key file cannot unwrap the keyring: its key of that name is a different key, or another
+    /// The key file cannot unwrap the keyring. Either the file has a different key under the required name, or another
     /// provider wrapped the keyring.
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
@@ -38,7 +38,8 @@ pub enum KeysError {
     /// The folder is encrypted, and its keys were not given.
     #[error("the folder is encrypted, and --keys is missing")]
     Forgotten,
-    /// A node without keys would join a cluster in which the node with this id encrypts.
+    /// This node has no keys, but would join a cluster whose data is encrypted. The number is the id of a node that
+    /// encrypts.
     #[error("node {0} encrypts the cluster's data, and this node has no keys")]
     ClusterEncrypted(u32),
     /// The folder was never started with keys.

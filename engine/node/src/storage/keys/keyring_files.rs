@@ -55,7 +55,8 @@ impl<'a> KeyringFiles<'a> {
         Self::lock_as(dir, folder::owner(dir)?)
     }
 
-    /// Locks the keyring of a folder that has no description to name its cluster and node yet.
+    /// Locks the keyring of a folder that has no description (`quorate.toml`) yet. The caller therefore names the
+    /// cluster and the node.
     pub(crate) fn lock_as(dir: &'a Path, owner: (u64, u32)) -> Result<Self, EngineError> {
         let lock = File::open(dir).and_then(|lock| lock.lock().map(|()| lock));
         let lock = lock.map_err(EngineError::file("lock", dir))?;

@@ -65,7 +65,7 @@ impl Provider {
         matches!(self.source, Source::File(_))
     }
 
-    /// Refuses a key file within this folder.
+    /// Refuses a key file that lies inside the folder `dir`.
     pub(crate) fn check_apart(&self, dir: &Path) -> Result<(), KeysError> {
         match (&self.source, self.path.canonicalize(), dir.canonicalize()) {
             (Source::File(_), Ok(file), Ok(dir)) if file.starts_with(&dir) => {

@@ -1,4 +1,4 @@
-//! The record in the data folder of whether one of the node's object stores has objects in clear.
+//! A file in the data folder that records whether one of the node's object stores has unencrypted objects.
 //!
 //! Finding that out takes a request for each object, so the answer is kept over restarts.
 
@@ -35,8 +35,7 @@ impl StoreRecord {
         Self { dir, name }
     }
 
-    /// Returns whether the node has stored objects in clear or has found some, and has not yet seen them
-    /// encrypted.
+    /// Returns whether the node has stored or found unencrypted objects, and has not yet seen them encrypted.
     pub fn is_clear(&self) -> bool {
         self.read() == CLEAR
     }
@@ -56,7 +55,7 @@ impl StoreRecord {
         self.write(&encrypted(address));
     }
 
-    /// Returns the trouble with which a node starts if it has keys for its store.
+    /// If the store may have unencrypted objects, returns the trouble that a node with keys reports from its start on.
     pub fn trouble(&self) -> Option<Trouble> {
         let text =
             "the object store has objects from before the encryption, which this node encrypts";

@@ -12,7 +12,7 @@ use shard::metrics::notice::{Notice, Severity};
 
 use crate::telemetry::notices::event::Event;
 
-/// The maximum number of lines that one window writes.
+/// The maximum number of lines that are written in one window.
 const LINES_MAX: u32 = 5;
 /// The length of a window.
 const WINDOW_SECONDS: u64 = 10;
@@ -33,8 +33,8 @@ impl Key {
     }
 }
 
-/// Returns how many such lines one window writes. Leader changes get fewer lines, because the loss of a
-/// node causes three kinds of such lines for each of thousands of groups.
+/// Returns how many lines of this kind are written in one window. Leader changes get a lower limit, because the loss of
+/// a node causes three kinds of such lines for each of thousands of groups.
 fn lines_max(line: &Event) -> u32 {
     match line.name {
         "lines.dropped" => 1,
@@ -43,7 +43,7 @@ fn lines_max(line: &Event) -> u32 {
     }
 }
 
-/// Lines of one kind about one subject since the first of them.
+/// A time window that counts the lines of one kind about one subject. The first such line opens it.
 #[derive(Debug)]
 struct Window {
     key: Key,
