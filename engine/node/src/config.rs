@@ -159,7 +159,7 @@ pub struct Options {
     /// A group takes a snapshot when its log has grown by this many bytes since the last one, or earlier to keep a
     /// restart short.
     ///
-    /// With 0, the log is truncated only when an attachment (data stored with a transfer) must be erased.
+    /// With 0, the log is truncated only when an attachment (data stored with an account or a transfer) must be erased.
     pub image_after_bytes: ByteSize,
     /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
     /// snapshots cover are truncated. The value is capped at half of `log_max`.

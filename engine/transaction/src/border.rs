@@ -13,9 +13,9 @@
 //!   a hashed number grants the right to void an undecided transaction, because only the chain's regions know that
 //!   number, and each of them could have refused the chain anyway. A payee can thus end a payment whose payer died
 //!   before the decision cluster heard of the payment.
-//! - A decision cluster whose folders were restored from a copy, or formatted again, may have forgotten that it posted
-//!   a payment. A payee may therefore void only payments that are younger than the cluster's data folder, and learns
-//!   the outcome of older ones from the payer's region.
+//! - A decision cluster whose folders were restored from a copy or formatted again may have forgotten that it posted a
+//!   payment. A payee may therefore void only payments that are younger than the cluster's data folder, and learns the
+//!   outcome of older ones from the payer's region.
 //! - Nobody may reserve, post or void a transaction of a cluster that a restore has replaced. This fences off a
 //!   surviving node of the old cluster. Such a node has the region's certificate, but uses only the old cluster's
 //!   transaction numbers.

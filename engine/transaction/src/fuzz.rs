@@ -132,7 +132,7 @@ fn resolve(mut bytes: &[u8]) {
         first_group: address::of(2, 0).into(),
         ..OpenTransaction::new_zeroed()
     };
-    // The resolver lists the transaction twice: first with its decider, and then with its home group.
+    // Answer the resolver's two listings: the transaction with its decider, and then with its home group.
     let mut list = || {
         resolver
             .answered(&[open.as_bytes()])

@@ -174,8 +174,8 @@ impl Findings {
 
     /// Returns the conflict about the id of an event in the group `own`.
     ///
-    /// If `own` has used the id itself, its own answer stands. An id that an earlier version let two groups use can
-    /// therefore still be repeated in each of its ledgers.
+    /// If `own` has used the id itself, its own answer stands. An earlier version may have let two groups use the same
+    /// id, and a client can still repeat such an event in its own ledger.
     #[must_use]
     pub fn about_id(&self, own: u64) -> Option<Conflict> {
         let is_used = |finding: &Finding| ![0, HELD].contains(&finding.id_status.get());

@@ -194,8 +194,8 @@ impl CommitAttempt {
         name.is_some_and(|name| BEFORE_OTHER_GROUPS.iter().any(|one| name.starts_with(one)))
     }
 
-    /// Returns the position of the event that owns the item at this position. A piece of details (extra data for an
-    /// event) is owned by the event that it describes. Any other event owns itself.
+    /// Returns the position of the first event from this position on that is not a piece of details. Such pieces carry
+    /// extra data for the event that follows them.
     fn owner_from(&self, position: usize) -> usize {
         let pieces = self.events[position..]
             .iter()
