@@ -131,7 +131,7 @@ impl SavedReport {
         Ok(report)
     }
 
-    /// Returns what saving a report and reading it again would give.
+    /// Converts a report as if it were saved as JSON and parsed again.
     pub fn of(report: &DetailedReport) -> Self {
         let text = serde_json::to_string(report).expect("numbers, texts and maps of them");
         Self::parse(&text).expect("the benchmark reads its own reports")
@@ -147,8 +147,8 @@ impl SavedReport {
         all.filter_map(|(name, text)| Some((name.as_str(), decode(text)?)))
     }
 
-    /// Returns the settings that are fields of the report. Reports of earlier releases have only these, and no
-    /// table of settings.
+    /// Returns the settings that are stored as individual fields of the report. Reports of earlier
+    /// releases have only these fields, and no table of settings.
     fn settings_in_fields(&self) -> [(&'static str, String); 8] {
         let or_usual =
             |name: &str, usual: &str| if name.is_empty() { usual } else { name }.to_owned();
@@ -173,7 +173,7 @@ impl SavedReport {
     }
 }
 
-/// Parses any bytes, and merges, compares and draws the result. Returns whether they were a report.
+/// Parses any bytes, and merges, compares and draws the result. Returns whether the bytes were a valid report.
 pub fn fuzz(bytes: &[u8]) -> bool {
     let Ok(report) = SavedReport::parse(&String::from_utf8_lossy(bytes)) else {
         return false;

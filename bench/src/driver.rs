@@ -37,7 +37,7 @@ use crate::basics::error::BenchError;
 use crate::basics::options::Arrival;
 use crate::basics::schedule::Schedule;
 
-/// The longest time between two checks whether the load goes on, in nanoseconds.
+/// The longest time between two checks of whether the load should continue, in nanoseconds.
 const POLL_NS: u64 = 50_000_000;
 /// The number of requests that `fill` keeps in flight.
 const FILL_WINDOW: usize = 5;
@@ -52,8 +52,8 @@ pub struct Driver {
     pub(crate) period: Range<u64>,
     /// The largest number of calls that a session has in flight. The default is 1.
     pub(crate) window: usize,
-    /// The largest number of requests that share a call because they are due together. They must
-    /// have the same length. The default is 1.
+    /// The largest number of requests that are merged into one call if they are due at the same time.
+    /// Merged requests must have the same length. The default is 1.
     pub(crate) merged_max: usize,
     /// The shortest time between two requests of a session in a closed loop. The default is 0.
     pub(crate) interval_ns: u64,
@@ -106,7 +106,7 @@ impl Driver {
         self
     }
 
-    /// Lets all sessions end as soon as their calls in flight have ended.
+    /// Ends the load. Each session returns as soon as its calls in flight have completed.
     pub fn finish(&self) {
         self.queue().is_finished = true;
     }
@@ -148,9 +148,10 @@ impl Driver {
         self.run(is_running, send, drop)
     }
 
-    /// Runs one session until the period ends or the load is finished. Requests are recorded in the
-    /// order in which they were sent. If `is_running` returns false, it returns at once, and the
-    /// requests in flight stay in doubt.
+    /// Runs one session until the period ends or the load is finished.
+    ///
+    /// Requests are recorded in the order in which they were sent. If `is_running` returns false, this
+    /// function returns at once, and the requests in flight stay in doubt.
     pub(crate) fn run(
         &self,
         mut is_running: impl FnMut() -> bool,
@@ -235,7 +236,7 @@ impl Driver {
 }
 
 impl Queue {
-    /// Takes the next request for a session that is free from the time `free` on.
+    /// Takes the next request for a session that becomes free at the time `free`.
     fn take(&mut self, start: u64, free: u64) -> Request {
         let scheduled = self.schedule.as_mut().map(Schedule::take);
         self.next += 1;

@@ -1,4 +1,5 @@
-//! The raw-frame generator, in which one load thread drives many sessions with one epoll instance.
+//! The load generator that writes raw protocol frames. Each load thread drives many sessions with one
+//! epoll instance.
 //!
 //! It is much faster than the `driver` module, because it writes transfers straight into its send
 //! buffers and sends them to the groups' leaders. `load` divides the work among the threads,
@@ -56,8 +57,8 @@ use std::time::Duration;
 const EVENTS: usize = 1024;
 /// The longest time between two checks of the stop flag, in nanoseconds.
 const POLL_NS: u64 = 50_000_000;
-/// The thread spins through waits that are shorter than this many nanoseconds, because setting a
-/// timer takes about as long.
+/// The thread busy-waits if a wait is shorter than this many nanoseconds, because setting a timer would
+/// take about as long.
 const SPIN_NS: u64 = 2_000;
 
 /// A load thread's state.
@@ -65,8 +66,7 @@ pub(crate) struct Generator<'a> {
     poll: Poll,
     ticker: Ticker,
     carriers: Vec<Carrier>,
-    /// The cross-group transactions. The poll tokens of their connections follow those of the
-    /// connections in `carriers`.
+    /// The cross-group transactions. Their connections get the poll tokens after those of `carriers`.
     chains: Option<Chains>,
     shared: ThreadState<'a>,
     schedule: Option<Schedule>,
@@ -405,8 +405,8 @@ impl<'a> Generator<'a> {
         self.after_chains(pumped)
     }
 
-    /// Converts a protocol violation into an error that names the node, and frees the window slots
-    /// of the chains that have ended.
+    /// Handles the result of a call to `chains`. Converts a protocol violation into an error that names
+    /// the node, and frees the window slots of the chains that have ended.
     fn after_chains(&mut self, done: Result<(), (usize, ProtocolFault)>) -> Result<(), BenchError> {
         done.map_err(|(node, fault)| {
             let node = self.shared.target.nodes[node].id;
@@ -420,8 +420,8 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// Converts a protocol violation into an error that names the node, and schedules the end of
-    /// the connection's backoff, if it has started one.
+    /// Handles the result of a call to a connection. Converts a protocol violation into an error that
+    /// names the node. If the connection has started a backoff, schedules its end.
     fn after(&mut self, index: usize, done: Result<(), ProtocolFault>) -> Result<(), BenchError> {
         let carrier = &mut self.carriers[index];
         let node = self.shared.target.nodes[carrier.node()].id;

@@ -97,7 +97,7 @@ struct State {
     leader: usize,
     requests: u64,
     transfers: u64,
-    /// The number of requests to post a chain's transfer so far.
+    /// The number of requests so far that have posted a transfer of a chain.
     chains: u64,
     replicas: Vec<Vec<Group>>,
 }

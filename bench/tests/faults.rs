@@ -14,7 +14,7 @@ fn check_found(
     finding: impl Fn(&Finding) -> bool,
 ) {
     let mut options = short();
-    // With these faults the run never settles.
+    // With these faults the replicas never converge, so a short timeout saves time.
     if matches!(fault, Fault::Behind | Fault::MuteAndSplit) {
         options.settle_limit = Duration::from_secs(1);
     }

@@ -20,8 +20,8 @@ pub(crate) fn short() -> Options {
     }
 }
 
-/// Runs the benchmark against new fake replicas. Their faults strike only some requests, so a run in
-/// which a busy machine has done too little is repeated with twice the duration.
+/// Runs the benchmark against new fake replicas. Faults strike only some requests. If a run on a busy
+/// machine has sent too few requests, it is repeated with twice the duration.
 pub(crate) fn run(fault: Fault, groups: u32, options: &Options) -> Report {
     let (mut options, least) = (options.clone(), if options.across > 0 { 200 } else { 40 });
     loop {
@@ -39,7 +39,7 @@ pub(crate) fn run(fault: Fault, groups: u32, options: &Options) -> Report {
     }
 }
 
-/// Returns the options of a run that an error should end.
+/// Returns the options of a run that is so long that only an error should end it.
 pub(crate) fn endless() -> Options {
     Options {
         duration: Duration::from_secs(60),

@@ -40,7 +40,7 @@ struct Member {
 
 /// Finds the struct or enum with this name. It relies on rustfmt's indentation to find its members.
 fn item(name: &str) -> Option<Item> {
-    // A type that serde converts is described by the type that it becomes.
+    // If serde converts a type to another one, the page describes the target type.
     let name = match name {
         "Summary" => "SummaryJson",
         name => name,

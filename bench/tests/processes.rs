@@ -125,7 +125,7 @@ fn replicas_that_do_not_answer_are_told_and_ended() {
         "exit 0",
         "echo $$ >> \"$0.pids\"; echo waiting >&2; exec sleep 1000",
     );
-    // A busy machine may need more than the first limit to start a shell.
+    // On a busy machine, starting a shell may take longer than the first timeout.
     let limits = [1, 8, 64].map(|factor| Duration::from_millis(300) * factor);
     let mut errors = limits.into_iter().map(|limit| {
         lab.options.start_limit = limit;

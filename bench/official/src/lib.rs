@@ -39,7 +39,7 @@ pub struct Plan {
     pub cores: u16,
     /// The number of Raft groups.
     pub groups: u64,
-    /// The I/O driver, `glommio` or `threads`. If it is empty, the better one that works is used.
+    /// The I/O driver, `glommio` or `threads`. If the string is empty, the nodes choose the best available driver.
     pub io: String,
     /// The limit of accounts per group.
     pub accounts_max: u64,
@@ -82,7 +82,7 @@ pub struct Cluster {
     bases: Vec<u16>,
     gateways: Vec<u16>,
     nodes: Vec<Option<Child>>,
-    /// The proxy in front of the nodes. If it is `None`, the nodes do not use TLS.
+    /// The proxy in front of the nodes. It is `None` if the nodes do not use TLS.
     proxy: Option<Proxy>,
 }
 
@@ -361,8 +361,8 @@ pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// Returns the first of `count` consecutive free ports. It avoids the ports that it returned
-/// recently, because those appear free until their nodes start.
+/// Returns the first of `count` consecutive free ports. Recently returned ports are skipped, because
+/// they appear free until their nodes start.
 fn free_ports(count: u16) -> u16 {
     static GIVEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
     let mut given = GIVEN.lock().expect("choosing does not panic");

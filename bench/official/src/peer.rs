@@ -1,7 +1,7 @@
 //! Runs TigerBeetle's own server on this machine, to measure it with the same client and the same
 //! load.
 //!
-//! - The user provides the binary, whose release must be the client's or a newer one.
+//! - The user provides the server's binary, which must be at least as new as the client.
 //! - The server is formatted and started with its defaults, as in its own benchmark.
 
 use std::path::Path;
@@ -69,8 +69,8 @@ impl Peer {
         peer
     }
 
-    /// Ends the replicas, removes their files, and gives the disk some time to free their space, so
-    /// that it does not disturb the next run.
+    /// Stops the replicas and removes their files. Then waits for the disk to free the space, so that
+    /// this work does not disturb the next run.
     ///
     /// # Panics
     /// If there is no command `sync`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Maximum number of checks whether a process has become idle.
+/// The maximum number of times that the processes are polled until they are idle.
 const SETTLES_MAX: usize = 60;
 
 /// The bytes that an idle node may still write in two seconds, for its clock and its counters.
@@ -19,7 +19,7 @@ const TICKS: f64 = 100.0;
 pub struct Usage {
     /// Seconds in user mode and in the kernel.
     pub cpu_seconds: f64,
-    /// Bytes that the process had written to a disk, page cache included.
+    /// The bytes that the process has written to disk, including those still in the page cache.
     pub written_bytes: f64,
     /// Bytes of memory in use.
     pub resident_bytes: f64,

@@ -84,8 +84,8 @@ fn chains_over_groups_are_whole_while_leaders_are_killed() {
     check(&setup, &sent);
 }
 
-/// Checks that every chain is stored as it was sent or is absent, as its reply reported, and that
-/// the balances match.
+/// Checks that every chain agrees with its reply: it is either stored as it was sent, or absent. Also
+/// checks the balances.
 fn check(setup: &tb::Client, sent: &[Vec<bool>]) {
     let mut moved = vec![0; 1 + LEDGERS as usize];
     for (thread, happened) in (0..).zip(sent) {

@@ -1,5 +1,5 @@
-//! Tests the official client with a group that has reached its limit of transfers, and with more nodes
-//! than the six that the client can address.
+//! Tests the official client in two cases: a group has reached its limit of transfers, and a cluster
+//! has more nodes than the six that the client can address.
 
 use official::{Cluster, Plan, wait_for};
 use tigerbeetle as tb;

@@ -9,7 +9,7 @@ use crate::{A, T, account, client, create, create_accounts, flagged, resolve, tr
 
 const EUROS: u32 = 1;
 const DOLLARS: u32 = 2;
-/// The ledgers that implement two limits: on the number of payments, and on their daily amount.
+/// Two ledgers implement limits. One limits the number of payments, and the other their daily amount.
 const REQUESTS: u32 = 3;
 const DAILY: u32 = 4;
 

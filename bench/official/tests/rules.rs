@@ -34,8 +34,8 @@ fn all_hold_in_four_groups() {
     all_hold(4);
 }
 
-/// Checks that paging by timestamp misses no row, although the parts of one request reach their
-/// groups at the same time.
+/// Checks that paging by timestamp misses no row, even when several groups execute their parts of one
+/// request at the same time.
 #[test]
 fn pages_of_one_row_show_everything_in_four_groups() {
     let cluster = Cluster::start(Plan {
@@ -258,7 +258,7 @@ fn a_reservation_expires_by_itself_and_its_history_stays(cluster: &Cluster) {
     assert_eq!(one.debits_posted, 4);
     // On a slow machine, the first pending transfer may already have expired.
     assert!(one.debits_pending == 60 || began.elapsed() >= Duration::from_secs(1));
-    // Without any writes the cluster advances its time by itself.
+    // The cluster advances its time even when no client writes.
     wait_for("the reservation to expire", || {
         found(&client, 1).debits_pending == 30
     });

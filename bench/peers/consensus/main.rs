@@ -32,10 +32,10 @@ pub(crate) const ENTRY_BYTES: u64 = 128;
 
 const GROUPS: [usize; 4] = [1, 64, 1_000, 10_000];
 const BATCHES: [u32; 3] = [1, 16, 256];
-/// The number of times that each implementation is measured in a cell. The median is reported.
+/// The number of times that each implementation is measured for one cell of the result table. The median is reported.
 const SLICES: usize = 15;
-/// The CPU time of one measurement, called a slice, in nanoseconds. A slice is longer if one
-/// operation on every group takes more time.
+/// The CPU time of one measurement (a *slice*), in nanoseconds. A slice runs longer if it needs more
+/// time to perform one operation on every group.
 const SLICE_NANOS: u64 = 20_000_000;
 
 /// One implementation, with all its groups.

@@ -60,8 +60,8 @@ impl Groups {
         world
     }
 
-    /// Carries out the leader's effects, and then runs rounds until no message is left. A message
-    /// that is sent in one round is delivered in the next.
+    /// Carries out the leader's effects (the actions that Raft requests), and then runs rounds until no
+    /// message is left. A message that is sent in one round is delivered in the next.
     fn run(&mut self, group: usize) {
         let members = &mut self.groups[group];
         let (mut asked, mut taken) = (&mut self.asked, &mut self.taken);

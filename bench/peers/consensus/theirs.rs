@@ -1,5 +1,5 @@
-//! Drives raft-rs in the comparison as its guide describes, with three `RawNode`s per group on its
-//! own in-memory storage.
+//! Drives raft-rs in the comparison, as the raft-rs guide describes. Each group has three `RawNode`s,
+//! which use the library's in-memory storage.
 //!
 //! - Entries carry their 128 bytes. The log is compacted after every operation, so that it stays
 //!   short.

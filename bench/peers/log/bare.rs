@@ -1,5 +1,5 @@
-//! The baseline without a log: durable direct writes of the log's block sizes to one file, through
-//! io_uring.
+//! The baseline without a log. It makes durable direct writes to one file through io_uring, in blocks
+//! of the same sizes as the log's.
 //!
 //! Nothing is copied, checksummed or indexed, and one buffer serves all writes.
 //!

@@ -51,8 +51,8 @@ fn systems(arguments: &Arguments, work: &Work, folder: &Path) -> Vec<Box<dyn Sys
     systems
 }
 
-/// Measures a cell and prints its rows. Returns Quorate's rate as a fraction of the bare device's,
-/// if both were measured.
+/// Measures one workload (a cell of the result table) and prints its rows. Returns Quorate's rate as a
+/// fraction of the bare device's, if both were measured.
 fn measure(arguments: &Arguments, work: Work) -> Option<f64> {
     let folder = tempfile::TempDir::new_in(&arguments.folder).expect("a folder can be made");
     let mut systems = systems(arguments, &work, folder.path());

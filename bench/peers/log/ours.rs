@@ -163,7 +163,7 @@ impl System for Ours {
                 match &self.sleeper {
                     None => self.wal.wait(),
                     Some(_) if looks_again(&watch, &mut awake_until_ns) => {}
-                    // The only possible error is an interruption, with which the kernel posts a completion.
+                    // The poll can fail only with `EINTR`, which happens when the kernel posts a completion.
                     Some(ring) => _ = poll(&mut [PollFd::new(ring, PollFlags::IN)], None),
                 }
             }

@@ -3,8 +3,8 @@
 //!
 //! - Each is configured for its best result, with recycled or preallocated files if it supports
 //!   them, no compression, and one durable write per batch.
-//! - In mode `one-each`, every group has its own thread, which is what their group commit is
-//!   designed for.
+//! - In mode `one-each`, every group has its own thread, because the group commit of these logs is
+//!   designed for concurrent writers.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Decides whether two reports differ beyond noise, by the Mann-Whitney test on their runs.
 //!
-//! Only separate runs count as samples. The seconds of one run share its placement in memory and the
-//! host's load of that minute, so they would make every difference look certain.
+//! Only separate runs count as samples. The seconds within one run are not independent, because they
+//! share the same memory layout and the same load on the host. Used as samples, they would make every
+//! difference look significant.
 
 use std::fmt;
 
@@ -17,7 +18,7 @@ const RUNS_MIN: usize = 4;
 /// The number of standard deviations beyond which a difference is significant at the 5 % level.
 const DEVIATIONS: f64 = 1.96;
 
-/// The name of a figure, whether more of it is better, and its value in a run.
+/// A figure to compare: its name, whether a higher value is better, and a function that reads it from a run.
 type Figure = (&'static str, bool, fn(&RunFigures) -> Option<f64>);
 
 const FIGURES: [Figure; 4] = [

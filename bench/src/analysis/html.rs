@@ -28,7 +28,7 @@ const SECOND: Axis = Axis {
     is_log: false,
     label: |second| format!("{second}"),
 };
-/// The axis of percentiles. At the value n, it shows the latency that one in n requests exceeds.
+/// The axis of percentiles. Its coordinate n stands for the percentile that one in n requests exceeds.
 const PERCENTILE: Axis = Axis {
     title: "Percentile",
     is_log: true,

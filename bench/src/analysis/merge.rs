@@ -15,7 +15,7 @@ use crate::throughput::details::{Details, RunFigures};
 use crate::throughput::render::{percentiles, percentiles_heading};
 use crate::throughput::settings::SHARES;
 
-/// Merges reports, of which each comes with the name of its file.
+/// Merges reports. Each report is passed with the name of its file.
 ///
 /// # Errors
 /// Returns the reason why the reports do not belong together.
@@ -79,8 +79,10 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
     })
 }
 
-/// Returns the settings of the merged report. They must be equal in all reports, except that simultaneous runs may
-/// differ in their share of the load, such as their rate. All values of such a setting are listed.
+/// Returns the settings of the merged report.
+///
+/// A setting must be equal in all reports, unless it describes a simultaneous run's share of the load,
+/// such as its rate. For such a setting, the result lists all values.
 fn merge_settings(
     reports: &[(String, SavedReport)],
     are_consecutive: bool,

@@ -9,7 +9,7 @@ const LEFT: f64 = 70.0;
 const RIGHT: f64 = WIDTH - 30.0;
 const TOP: f64 = 12.0;
 const BOTTOM: f64 = HEIGHT - 46.0;
-/// A line with at most this many points shows each as a dot.
+/// If a line has at most this many points, each point is drawn as a dot.
 const DOTS_MAX: usize = 40;
 
 /// An axis with its title, and the function that labels its ticks.
@@ -21,7 +21,7 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    /// Returns round values whose first and last enclose all of `values`.
+    /// Returns round values for the ticks. The first and the last tick enclose all of `values`.
     fn ticks(&self, values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
         let (low, high) = (
             values.clone().fold(f64::MAX, f64::min),
@@ -44,7 +44,7 @@ impl Axis {
             .collect()
     }
 
-    /// Returns the coordinate of a value, on an axis with these ticks that runs between two coordinates.
+    /// Maps a value to a drawing coordinate. The axis has these ticks, and runs between the two given coordinates.
     fn coordinate(&self, value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
         let scaled = |value: f64| {
             if self.is_log {
@@ -61,7 +61,7 @@ impl Axis {
 /// The name of a line, and its points.
 pub(super) type PlotLine = (String, Vec<(f64, f64)>);
 
-/// Draws lines with a legend, or nothing if they have no points. They differ in colour and in their dashes.
+/// Draws a line chart with a legend, or nothing if there are no points. The lines differ in colour and dash pattern.
 pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[PlotLine]) -> Markup {
     let points = lines.iter().flat_map(|(_, points)| points);
     if points.clone().next().is_none() {
@@ -105,7 +105,7 @@ pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[PlotLine]) -
     }
 }
 
-/// Draws a table with a bar for each row, which has a name, a value and the value's text.
+/// Draws a bar chart. Each row has a name, a value, and the text that shows the value.
 pub(super) fn bars(title: &str, rows: &[(String, f64, String)]) -> Markup {
     let highest = rows
         .iter()

@@ -6,7 +6,7 @@ use super::*;
 use crate::generator::workload::mix;
 use crate::measurement::stages::{encode, latencies};
 
-/// Returns the JSON of a run of two seconds, which begins at this second and has 1,000 requests.
+/// Returns the JSON report of a run that begins at `second`, lasts two seconds and has 1,000 requests.
 fn run(id: &str, second: u64, rates: &[f64], latency_ns: u64) -> Value {
     let mut times = latencies();
     times.record_n(latency_ns, 1_000).unwrap();

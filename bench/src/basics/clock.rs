@@ -32,7 +32,7 @@ impl Clock {
         u64::try_from(self.origin.elapsed().as_nanos()).expect("a run is shorter than 584 years")
     }
 
-    /// Converts an instant to nanoseconds since the Unix epoch, as the ledger's timestamps count.
+    /// Converts an instant to nanoseconds since the Unix epoch, which is the unit of the ledger's timestamps.
     pub(crate) fn unix_ns(&self, instant: u64) -> u64 {
         self.started.duration_since(UNIX_EPOCH).map_or(0, nanos) + instant
     }

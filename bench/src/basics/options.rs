@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// The largest number of transfers in a request, which is what fits into 1 MiB beside the header.
 pub const BATCH_MAX: u32 = 8189;
-/// The largest number of sessions. Each session may need its own stream (sequence of batches), and a
-/// transfer's id has only 16 bits for the stream's number.
+/// The largest number of sessions. A transfer's id has 16 bits for the number of its stream (sequence
+/// of batches), and each session may need its own stream.
 pub(crate) const CLIENTS_MAX: u32 = 65_535;
 /// The largest number of requests in flight per session.
 pub(crate) const WINDOW_MAX: u32 = 1024;
@@ -113,8 +113,8 @@ pub struct Options {
     /// The number of transfers per group for which the replicas prefault memory. `None` selects the
     /// number that the run is expected to make, limited to an eighth of the available memory.
     pub reserve: Option<u64>,
-    /// True to run once more without preallocated logs and prefaulted memory, to report their
-    /// effect.
+    /// True to add one run without preallocated logs and prefaulted memory, so that the report can show
+    /// their effect.
     pub unprepared_too: bool,
     /// The timeout for the replicas to start and elect their leaders.
     pub start_limit: Duration,
@@ -257,8 +257,9 @@ impl Options {
     }
 }
 
-/// Returns the batch size at which a rate makes about a thousand requests a second. Larger batches
-/// would give too few samples, and would model clients that delay payments to fill a batch.
+/// Returns the batch size that turns `rate` transfers per second into about a thousand requests per second.
+///
+/// Larger batches would give too few samples, and would model clients that delay payments to fill a batch.
 pub fn batch_for(rate: f64) -> u32 {
     ((rate / 1_000.0) as u32).clamp(1, BATCH_MAX)
 }

@@ -1,4 +1,4 @@
-//! The random numbers of a test case, which all derive from its seed.
+//! The random numbers of a scenario, which all derive from its seed.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};

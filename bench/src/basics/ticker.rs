@@ -26,8 +26,7 @@ impl Ticker {
         Ok(ticker)
     }
 
-    /// Sets the timer to fire once, after `delay_ns`. A delay of 0 becomes 1, because 0 would unset
-    /// it.
+    /// Sets the timer to fire once, after `delay_ns`. A delay of 0 becomes 1, because 0 would disarm the timer.
     pub(crate) fn once_in(&self, delay_ns: u64) -> Result<(), BenchError> {
         self.set(delay_ns.max(1), 0)
     }

@@ -14,7 +14,7 @@ pub(crate) fn spawn<T: Send + 'static>(
     thread.map_err(BenchError::io("starting a thread"))
 }
 
-/// Does the work for each item on a thread of its own, and returns the results in their order.
+/// Calls `work` for each item on a separate thread, and returns the results in the order of the items.
 pub(crate) fn in_parallel<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> Result<R, BenchError> + Sync,
@@ -64,7 +64,8 @@ impl<T> Workers<T> {
         }
     }
 
-    /// Starts a thread. `run` must return soon after the function that it gets returns false.
+    /// Starts a thread that calls `run`. `run` is passed a function that returns false once the thread
+    /// should stop, and must then return soon.
     pub(crate) fn spawn(
         &mut self,
         run: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,

@@ -4,7 +4,7 @@
 //! - An acknowledged request is stored completely, and a refused one is absent. A request in doubt
 //!   (without a reply) may be stored or absent, but is never stored in part.
 //! - Every transfer is stored as it was sent.
-//! - The balances are the sums of these transfers, so the accounts have no other transfer.
+//! - Each balance equals the sum of these transfers, which shows that the account has no other transfers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ use super::history::{Outcome, Record};
 use super::session::{CHUNK, Session};
 use crate::basics::error::BenchError;
 
-/// A recorded request, with the transfers that the workload has generated again.
+/// A recorded request, with its transfers regenerated from the workload.
 pub(crate) struct Sent {
     pub(crate) number: u64,
     pub(crate) outcome: Outcome,
@@ -32,7 +32,7 @@ impl Sent {
         }
     }
 
-    /// Describes a request that was acknowledged, and whose timestamp was not kept.
+    /// Describes an acknowledged request whose timestamp was not recorded.
     pub(crate) fn created(number: u64, transfers: Vec<Transfer>) -> Self {
         Self {
             number,
@@ -48,9 +48,9 @@ pub(crate) struct Audit {
     accounts: Vec<u128>,
     /// The time to which the cluster was restored. If it is `None`, timestamps are not compared.
     ///
-    /// The timestamp of a request's first transfer decides whether the whole request must be
-    /// present. This holds for a batch, because a restore never splits a log entry. It holds for a
-    /// cross-group chain, because posting its first transfer is its commit decision.
+    /// The timestamp of a request's first transfer decides whether the whole request must be present. A
+    /// batch is one log entry, and a restore never splits an entry. A cross-group chain commits at the
+    /// moment when its first transfer is posted.
     pub(crate) restore_point: Option<u64>,
     findings: Mutex<Findings>,
 }
@@ -67,8 +67,7 @@ pub(crate) struct Findings {
     pub(crate) unwanted: u64,
     /// The number of accounts that are missing or have wrong balances.
     pub(crate) wrong_accounts: usize,
-    /// For each kind of error, the number of the first request that has it, and how many requests
-    /// do.
+    /// For each kind of error: the number of the first request with that error, and the count of such requests.
     faults: BTreeMap<&'static str, (u64, u64)>,
     /// For each account, its pending debits, posted debits, pending credits and posted credits.
     sums: Vec<[u128; 4]>,
@@ -141,7 +140,8 @@ impl Audit {
         requests.chain(accounts).collect()
     }
 
-    /// Compares requests with the reply to a lookup of their ids, which keeps the order of the ids.
+    /// Compares requests with the reply to a lookup of their transfers' ids. The reply's rows are in
+    /// the order of the ids.
     fn compare(
         &self,
         requests: &[Sent],
@@ -247,7 +247,7 @@ impl Findings {
     }
 }
 
-/// Returns a stored transfer as its client has sent it, which is without a timestamp.
+/// Returns a stored transfer without its timestamp, which is how the client sent it.
 pub fn as_sent(row: &Transfer) -> Transfer {
     Transfer {
         timestamp: 0.into(),

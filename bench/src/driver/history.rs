@@ -1,4 +1,4 @@
-//! The record of each request of a load, whose times are nanoseconds on the run's clock.
+//! The record of each request of a load. All times are nanoseconds on the run's clock.
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 
@@ -22,14 +22,15 @@ pub(crate) struct Record {
     pub(crate) outcome: Outcome,
 }
 
-/// What the client knows about a request. A timestamp is that of the first transfer.
+/// What the client knows about a request. The number in a variant is the timestamp of the request's first transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The request was acknowledged, and has created all its transfers.
     Created(u64),
     /// The request was acknowledged, but some of its transfers existed already.
     Existed(u64),
-    /// The ledger has refused a transfer, as happens to a chain that a failure delays for too long.
+    /// The ledger has refused a transfer. This happens, for example, when a failure delays a
+    /// cross-group chain for too long.
     Refused,
     /// No reply has arrived.
     InDoubt,

@@ -89,7 +89,7 @@ impl Script {
     }
 }
 
-/// Returns a number below `bound` that depends on `number` in no regular way.
+/// Hashes `number` to a value below `bound`.
 pub const fn scatter(number: u64, bound: u64) -> u64 {
     (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) % bound
 }

@@ -22,7 +22,7 @@ use crate::basics::error::BenchError;
 
 /// The default time after which a call without a reply has failed.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-/// The number of events or ids in one request outside the load.
+/// The number of events or ids per request when a run sets up or verifies the ledger.
 pub(crate) const CHUNK: usize = 8_000;
 
 /// One result for each event of a call, or the reason why there are none.
@@ -53,7 +53,8 @@ impl From<Client> for Session {
 }
 
 impl Session {
-    /// Sends accounts or transfers. Only a ledger client returns before the reply has arrived.
+    /// Sends accounts or transfers. A session with a ledger client returns at once, and a gateway
+    /// session blocks until the reply arrives.
     pub(crate) fn send<E: Event>(&self, events: &[E]) -> Call {
         let Self::Native(client, _) = self else {
             return ended(self.submit(events));
@@ -79,14 +80,14 @@ impl Session {
         all_created::<E>(self.submit(events)?)
     }
 
-    /// Returns those of the accounts that exist.
+    /// Looks up accounts by id, and returns the ones that exist.
     pub fn lookup_accounts(&self, ids: &[u128]) -> Result<Vec<Account>, BenchError> {
         self.call(LOOKUP_ACCOUNTS, &wire(ids), |client| {
             client.lookup_accounts(ids)
         })
     }
 
-    /// Returns those of the transfers that exist.
+    /// Looks up transfers by id, and returns the ones that exist.
     pub fn lookup_transfers(&self, ids: &[u128]) -> Result<Vec<Transfer>, BenchError> {
         self.call(LOOKUP_TRANSFERS, &wire(ids), |client| {
             client.lookup_transfers(ids)
@@ -197,7 +198,7 @@ fn all_created<E: Event>(results: Vec<CreateResult>) -> Reply {
 pub(crate) fn check_statuses<E: Event>(
     statuses: impl Iterator<Item = u32>,
 ) -> Result<(), BenchError> {
-    // Accounts and transfers have the same number for this status.
+    // The status `created` has the same number for accounts and transfers.
     let created = CreateTransferStatus::Created.number();
     let refused = statuses.filter(|status| *status != created);
     let cause = refused.min_by_key(|status| E::status_name(*status) == Some("linked_event_failed"));

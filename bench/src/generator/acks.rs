@@ -1,7 +1,6 @@
 //! The acknowledgement log, which records the outcome of every batch that the load has sent.
 //!
-//! It takes one byte per batch. Only a batch that was partly refused also takes one bit per
-//! transfer.
+//! It takes one byte per batch. A batch that was partly refused takes one additional bit per transfer.
 //!
 //! - A batch is in doubt from the time at which it may have been sent until its reply arrives.
 //! - A stream is the sequence of batches from one load thread to one group. Each stream has its own
@@ -27,7 +26,7 @@ pub(crate) enum Fate {
     Refused = 3,
 }
 
-/// The state in which the replicas must have a transfer, given its outcome.
+/// Whether the replicas must have a transfer, given the transfer's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
     /// The transfer was acknowledged, so every replica must have it.
@@ -107,7 +106,7 @@ impl StreamLog {
     }
 
     /// Records the ledger's results for a batch of `batch` transfers, and returns how many were
-    /// acknowledged. Calls `refused` with the status of each other transfer.
+    /// acknowledged. Calls `refused` with the status of each refused transfer.
     pub(crate) fn answered(
         &mut self,
         sequence: u32,

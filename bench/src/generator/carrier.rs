@@ -2,7 +2,7 @@
 //!
 //! - Each session has a bounded number of requests in flight, which is its window.
 //! - The status `exists` counts as success, because a request may have been sent twice.
-//! - Only the key of a request is stored. Its transfers are generated again each time it is sent.
+//! - Only the key of a request is stored. The request's transfers are regenerated from the key for each attempt.
 
 use crate::basics::clock::Clock;
 use crate::basics::error::ProtocolFault;
@@ -52,8 +52,8 @@ struct Flight {
     tries: u32,
 }
 
-/// The sessions that share a connection: the number of the first, their count, and the number of
-/// requests that each may have in flight.
+/// The sessions that share a connection. It holds the first session's number, the count of sessions,
+/// and the limit of requests in flight per session.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Party {
     pub(crate) first: u32,

@@ -43,7 +43,7 @@ fn all(logs: &[ChainLog]) -> impl Iterator<Item = (BatchKey, ChainFate)> {
 }
 
 impl Inquiry<'_> {
-    /// Looks up this group's transfer of every chain, and adds the rows that exist to `sums`.
+    /// Looks up the transfers that the chains have in this group, and adds the rows that exist to `sums`.
     pub(crate) fn chains(
         &self,
         group: u32,
@@ -165,8 +165,8 @@ pub(crate) fn atomicity(logs: &[ChainLog], tallies: &[NodeTally]) -> Atomicity {
     found
 }
 
-/// Waits until the nodes have resolved all abandoned chains, or until the timeout. Money that is
-/// still reserved then is reported by the later checks.
+/// Waits until the nodes have resolved all abandoned chains, or until the timeout. The later checks
+/// report any money that is still reserved after a timeout.
 pub(crate) fn await_ends(
     case: &Case,
     chains: &[ChainLog],

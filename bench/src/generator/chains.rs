@@ -1,8 +1,8 @@
 //! The cross-group transactions of a load thread, each a chain of two linked transfers in two
 //! groups.
 //!
-//! - The load thread coordinates the two-phase commit itself, with the coordinator that a gateway
-//!   runs. Each sub-request goes to the leader of its group.
+//! - The load thread coordinates the two-phase commit itself, using the same coordinator code as a
+//!   gateway. Each sub-request goes to the leader of its group.
 //! - A chain occupies one slot in a session's window of requests in flight until the chain has ended.
 
 use crate::basics::error::ProtocolFault;
@@ -35,8 +35,8 @@ pub(crate) enum ChainFate {
 /// The outcomes of one load thread's chains, in the order in which they were started.
 #[derive(Clone, Debug)]
 pub(crate) struct ChainLog {
-    /// The number of one of the thread's streams of batches. It is part of the chains' ids, so that
-    /// they differ from those of other threads.
+    /// The number of one of the thread's batch streams. The chains' ids include this number, which
+    /// keeps them distinct from the ids of other threads.
     pub(crate) stream: u16,
     pub(crate) fates: Vec<ChainFate>,
 }
@@ -52,7 +52,7 @@ impl ChainLog {
 /// A slot in a session's window: the index of the connection, and the number of the session.
 pub(crate) type WindowSlot = (usize, u32);
 
-/// A protocol violation, with the index of the node that committed it.
+/// A protocol violation, with the index of the offending node.
 pub(crate) type Fault = (usize, ProtocolFault);
 
 pub(crate) struct Chains {
@@ -311,8 +311,7 @@ impl Chains {
         Ok(())
     }
 
-    /// Abandons a chain whose sub-request was rejected. It stays in doubt until the nodes resolve it
-    /// themselves.
+    /// Abandons a chain whose sub-request was rejected. The chain stays in doubt until the nodes resolve it.
     fn rejected(&mut self, sequence: u32, status: Status, shared: &mut ThreadState) {
         let running = self.running.remove(&sequence).expect("it has not ended");
         let now = shared.clock.now();

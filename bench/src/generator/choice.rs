@@ -45,8 +45,7 @@ impl Choice {
             .collect();
         let (mut small, mut large): (Vec<u32>, Vec<u32>) =
             (0..count).partition(|&column| shares[column as usize] < 1.0);
-        // Each step fills up one column whose share is below 1 from a column whose share is
-        // above 1.
+        // Each step takes a column with a probability below 1, and tops it up from a column above 1.
         while let (Some(&giver), Some(taker)) = (large.last(), small.pop()) {
             let share = shares[taker as usize];
             columns[taker as usize] = Column {

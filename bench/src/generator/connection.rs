@@ -109,8 +109,8 @@ impl Connection {
         self.greeting == Greeting::Done && self.outbox.is_none()
     }
 
-    /// Returns whether the TLS handshake is in progress. While it is, every event must call
-    /// `writable`, which drives that handshake.
+    /// Returns whether the TLS handshake is in progress. During that handshake, the caller must call
+    /// `writable` after every event.
     pub(crate) fn is_securing(&self) -> bool {
         self.wire.is_greeting()
     }
@@ -200,8 +200,8 @@ impl Connection {
         }
     }
 
-    /// Consumes the next complete frame in the receive buffer, if there is one. Its byte ranges are
-    /// valid until the next call of `fill`.
+    /// Consumes the next complete frame in the receive buffer, if there is one. The frame's byte ranges
+    /// are valid until the next call of `fill`.
     pub(crate) fn take(&mut self) -> Result<Option<Found>, Lost> {
         let Next::Frame(found) = self.look()? else {
             return Ok(None);

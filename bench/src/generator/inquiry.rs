@@ -3,8 +3,9 @@
 //!
 //! - It sends one lookup at a time, with at most a full batch of ids. The results come in the order
 //!   of the ids.
-//! - The ids follow the order of creation, in which a replica finds most of them without its indexes.
-//!   Some are out of that order, so that the indexes of all parts of the history are tested too.
+//! - Transfers are looked up in the order of their creation, which lets a replica find most of them
+//!   without using its indexes. A few ids are swapped, so that the indexes over the whole history are
+//!   tested too.
 
 use crate::basics::error::{BenchError, ProtocolFault};
 use crate::basics::options::BATCH_MAX;
@@ -29,10 +30,12 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 /// The largest number of findings of one kind that are kept for a replica.
 const FINDINGS_MAX: usize = 3;
-/// Two ids are swapped in every run of this many. Each swap makes the replica search its indexes three times, and
-/// so about fifty times per chapter (a file of past transfers). In old history, each search waits for the disk.
+/// One pair of ids is swapped per this many ids.
+///
+/// Each swap makes the replica search its indexes three times, which gives about fifty searches per
+/// chapter (a file of past transfers). A search waits for the disk if the chapter has left memory.
 const SWAP_EVERY: usize = 4_096;
-/// The interval in nanoseconds, and the largest number of attempts, for retrying a busy replica.
+/// The pause before a request to a busy replica is retried, in nanoseconds. The next constant limits the attempts.
 const RETRY_NS: u64 = 5_000_000;
 const RETRIES_MAX: u32 = 2_000;
 
@@ -72,7 +75,7 @@ struct Expected {
 /// The totals of the transfers that were found in a group.
 pub(crate) struct Sums {
     found: u64,
-    /// The sum of the hashes of the transfers' ids, computed as the ledger's audit computes it.
+    /// The sum of the hashes of the transfers' ids, computed in the same way as in the ledger's audit.
     ids: u128,
     /// The debits and credits of each account.
     balances: Vec<(u128, u128)>,
@@ -279,7 +282,7 @@ impl Inquiry<'_> {
         Ok(())
     }
 
-    /// Compares the transfer count and the sums that the replica reports for a group with those of the
+    /// Checks the transfer count and the sums that the replica reports for a group. They must match the
     /// transfers that the lookups found.
     fn audit(
         &self,
@@ -349,7 +352,8 @@ impl Sums {
     }
 }
 
-/// Swaps some neighbours. Transfers in doubt keep their order, by which the replicas are compared.
+/// Swaps some pairs of adjacent transfers. Transfers in doubt keep their relative order, because the
+/// replicas' results for them are compared by position.
 fn swap_some(expected: &mut [Expected]) {
     for some in expected.chunks_mut(SWAP_EVERY) {
         if let [.., one, other] = some

@@ -1,8 +1,8 @@
 //! A connection that follows the leader of a group, and retries each request until it has a final
 //! reply.
 //!
-//! - A request is sent again with the same number after a "busy" reply, a change of leader, or a
-//!   lost connection. It is never assumed to have succeeded, and never given up.
+//! - A request is sent again with the same number after a "busy" reply, a change of leader, or a lost
+//!   connection. The connection never assumes that a request has succeeded, and never abandons one.
 
 use crate::basics::error::ProtocolFault;
 use crate::generator::carrier::{Readiness, ThreadState};
@@ -242,7 +242,7 @@ impl LeaderConnection {
         Ok(())
     }
 
-    /// Switches to the node that a reply has named as leader, or to the next node if it named none.
+    /// Switches to the node that a reply has named as leader. If the reply named none, switches to the next node.
     fn turn_to(
         &mut self,
         leader: u32,

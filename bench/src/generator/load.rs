@@ -67,8 +67,8 @@ impl Plan<'_> {
                     .get(thread as usize % options.pin.len().max(1))
                     .copied(),
             };
-            // Connections are assigned round-robin to the groups, and those of a group round-robin
-            // to the threads.
+            // Connections are assigned round-robin to the groups. Each group's connections are then
+            // assigned round-robin to the threads.
             let connections = options.connections_resolved();
             let sharing = options.clients / connections;
             for nth in (0..connections).filter(|nth| nth / options.groups % threads == thread) {

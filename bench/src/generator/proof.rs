@@ -4,9 +4,9 @@
 //! conserved, and that the replicas' state digests are equal.
 //!
 //! - Each replica is read separately, with local reads.
-//! - Each transfer is generated again from the workload and compared field by field. Each balance, and
-//!   the sums that the replica reports for the whole group, are compared with the sums of the transfers
-//!   that were found.
+//! - Each transfer is generated again from the workload and compared field by field. The sums of the
+//!   transfers that were found must match each account's balance, and the totals that the replica
+//!   reports for the group.
 //! - A transfer that got no reply may exist or not, but all replicas must agree.
 
 use crate::basics::clock::{Clock, nanos};

@@ -37,8 +37,8 @@ fn head(cluster: u64, approvers: &[SigningKey]) -> String {
     text
 }
 
-/// Returns the rules of `quorate bench --with-rules`, which are as many as a ledger may have. One of
-/// them tracks a daily total for every account. No rule refuses a transfer of the load.
+/// Returns the rules for `quorate bench --with-rules`. Their number is the maximum that a ledger
+/// allows. One of them tracks a daily total for every account. No rule refuses a transfer of the load.
 pub(crate) fn many(target: &Access, ledgers: Range<u32>) -> String {
     let (client, ledgers) = (target.client_name(), Vec::from_iter(ledgers));
     let mut text = format!(

@@ -22,7 +22,7 @@ use zerocopy::FromBytes;
 
 /// The interval at which the replicas are polled, in nanoseconds.
 const POLL_NS: u64 = 20_000_000;
-/// The name of the thread in a replica that prefaults memory. It exits when it has finished.
+/// The name of the thread in a replica that prefaults memory. The thread exits when that work is done.
 const MEMORY_THREAD: &str = "prefault";
 /// The largest number of unreachable nodes and leaderless groups that an error lists.
 const MISSING_MAX: usize = 8;
@@ -30,12 +30,12 @@ const MISSING_MAX: usize = 8;
 /// A callback that checks the processes of a run in the given phase. An error ends the run.
 pub(crate) type Watch<'a> = &'a mut dyn FnMut(Phase) -> Result<(), BenchError>;
 
-/// Determines if a run fetches metrics from the servers, and what happens when one does not answer.
+/// Determines whether a run fetches metrics from the servers, and what happens when a server does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
     /// The run fetches the metrics, and fails if a server does not answer.
     Needed,
-    /// The run fetches the metrics of each server until that does not answer, and then continues without it.
+    /// The run fetches the metrics, but skips a server from the first time that it fails to answer.
     Optional,
     /// The run fetches no metrics, because its protocol or its certificate does not allow that.
     None,
@@ -73,7 +73,7 @@ impl<'a> Observers<'a> {
         })
     }
 
-    /// Returns the number of cores of the node with this index, which may differ from the others'.
+    /// Returns the number of cores of the node with this index. Nodes may have different numbers of cores.
     pub(crate) fn cores(&mut self, node: usize) -> Result<u32, BenchError> {
         Ok(self.connection(node, 0)?.cores())
     }
@@ -220,8 +220,8 @@ pub(crate) fn await_memory(
     Ok(())
 }
 
-/// Makes one attempt to create a batch of accounts, and returns whether it succeeded. If another
-/// node should be tried, it changes `leader`.
+/// Makes one attempt to create a batch of accounts, and returns whether it succeeded. Updates `leader`
+/// if the next attempt should go to another node.
 fn try_accounts(
     observers: &mut Observers,
     workload: &Workload,
@@ -282,7 +282,8 @@ fn try_accounts(
     }
 }
 
-/// Returns the status of the first account that was neither created nor already existed.
+/// Returns the status of the first account that was refused. An account that already existed does not
+/// count as refused.
 fn first_refused(results: &[u8], count: u32) -> Result<Option<u32>, ProtocolFault> {
     let wanted = count as usize * size_of::<CreateResult>();
     let whole = <[CreateResult]>::ref_from_bytes(results).ok();

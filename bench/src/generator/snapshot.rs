@@ -110,9 +110,10 @@ impl Snapshot {
         all
     }
 
-    /// Returns the number of new Raft terms since an earlier snapshot of a cluster with this many groups. Returns
-    /// `None` if an election may have been missed, because neither a group's leader nor a node with a newer term
-    /// has answered.
+    /// Returns the number of new Raft terms since an earlier snapshot of a cluster with this many groups.
+    ///
+    /// Returns `None` if no new term was seen but some group's leader did not answer, because an
+    /// election may then have been missed.
     pub(crate) fn elections_since(&self, earlier: &Self, groups: u32) -> Option<u64> {
         let newest = |snapshot: &Self, group: u32| {
             let all = snapshot.nodes.iter();
@@ -141,7 +142,8 @@ fn long_turns(turns: &Histogram<u64>) -> BTreeMap<u64, u64> {
 }
 
 impl NodeSnapshot {
-    /// Adds the counters and the histograms of all cores of the node with this index, or nothing.
+    /// Queries the counters and histograms of all cores of the node with this index. If any core fails
+    /// to answer, nothing is recorded.
     fn query(&mut self, observers: &mut Observers, position: usize) -> Result<(), BenchError> {
         let statuses = observers.statuses(position)?;
         let (mut all, mut turns) = (Histograms::default(), Vec::new());
@@ -176,7 +178,7 @@ pub(crate) fn grown(before: Option<u64>, after: Option<u64>) -> Option<u64> {
 
 #[test]
 fn no_election_is_reported_only_if_every_leader_has_answered() {
-    // Each node has the term of group 0, and whether it leads. The term 0 stands for no answer.
+    // Each tuple has a node's term in group 0, and whether the node leads. Term 0 means no answer.
     let snapshot = |nodes: [(u64, bool); 3]| Snapshot {
         at: 0,
         acknowledged: 0,

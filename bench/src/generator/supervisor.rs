@@ -32,7 +32,7 @@ const SHOW_NS: u64 = 50_000_000;
 pub(crate) type Worker<'a> =
     Box<dyn FnOnce(&Signals, Gate) -> Result<Done, BenchError> + Send + 'a>;
 
-/// The point at which a load thread waits until all are ready.
+/// The barrier at which a load thread waits until all load threads are ready.
 pub(crate) struct Gate {
     ready: Sender<()>,
     started: Receiver<Timeline>,
@@ -216,8 +216,10 @@ impl Crew<'_> {
             .sum()
     }
 
-    /// Joins the load threads, and stops them first if the main thread has failed. Of several errors,
-    /// it returns the one closest to the cause: a node's exit, or else a load thread's error.
+    /// Joins the load threads, and stops them first if the main thread has failed.
+    ///
+    /// If there are several errors, a node's exit takes precedence, and then a load thread's error,
+    /// because those are closest to the cause.
     fn end<T>(mut self, looked: Result<T, BenchError>) -> Result<(Vec<Done>, T), BenchError> {
         if looked.is_err() {
             self.starts.clear();

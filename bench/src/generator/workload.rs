@@ -26,8 +26,8 @@ const AMOUNT_MAX: u64 = 1 << 14;
 
 /// The number of transfers in a cross-group chain.
 pub(crate) const CHAIN_EVENTS: usize = 2;
-/// The index within a batch from which the id of a chain's first transfer is derived. No real batch
-/// is this long, so the ids of chains and batches cannot collide.
+/// The id of a chain's first transfer is derived as if the transfer had this index in a batch. No real
+/// batch is this long, so the ids of chains and batches cannot collide.
 const CHAIN_POSITION: u32 = 0xFFFE;
 
 /// The identity of a batch. A stream is the sequence of batches from one load thread to one group.
@@ -60,8 +60,8 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// Creates the workload for these options. The start time goes into the transfers' ids, so that
-    /// a later run has higher ones.
+    /// Creates the workload for these options. The start time goes into the transfers' ids, so that a
+    /// later run has higher ids.
     pub(crate) fn new(options: &Options, started_unix_ms: u64) -> Self {
         let choice = match options.zipf {
             None => Choice::uniform(options.accounts),
@@ -114,8 +114,7 @@ impl Workload {
         (u128::from(high) << 64) | u128::from(low)
     }
 
-    /// Returns the batch and the index that an id belongs to, or `None` if no batch of this run has
-    /// it.
+    /// Returns the batch and the index that an id belongs to, or `None` if the id is not from a batch of this run.
     #[cfg(test)]
     pub(crate) fn key_of(&self, id: u128) -> Option<(BatchKey, u32)> {
         let (mut high, mut low) = ((id >> 64) as u64, id as u64);
@@ -171,8 +170,8 @@ impl Workload {
         }
     }
 
-    /// Writes the transfers of a batch for `group` into `records`, which must have exactly their
-    /// size.
+    /// Writes the transfers of a batch for `group` into `records`. The buffer must be exactly as long
+    /// as the batch.
     pub(crate) fn fill(&self, group: u32, key: BatchKey, records: &mut [u8]) {
         let (records, rest) = records.as_chunks_mut::<RECORD_SIZE>();
         assert!(
@@ -261,8 +260,8 @@ pub(crate) fn account_id(group: u32, number: u32) -> u128 {
     (u128::from(group) << 64) | (u128::from(number) + 1)
 }
 
-/// Returns the last 64 bytes of a transfer, which are the same for all. Only the ledger and the
-/// code are not zero.
+/// Returns the last 64 bytes of a transfer, which are the same in all transfers. Only the ledger and
+/// the code are not zero.
 fn transfer_tail() -> [u8; 64] {
     let mut tail = [0; 64];
     tail[48..52].copy_from_slice(&LEDGER.to_le_bytes());

@@ -1,8 +1,8 @@
 //! A probe that measures the machine's scheduling jitter.
 //!
-//! Its thread sets a timer for every millisecond and records how late it wakes. This separates delays
-//! of the machine from delays of the servers: a latency that is below the probe's delay at the same
-//! percentile may be due to the machine alone.
+//! Its thread sets a timer for every millisecond and records how late it wakes. This separates the
+//! machine's delays from the servers' delays. If a latency percentile is below the same percentile of
+//! the probe, the machine alone may have caused it.
 
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;

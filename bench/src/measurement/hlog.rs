@@ -1,6 +1,7 @@
 //! Writes the latencies of runs as HdrHistogram's interval log.
 //!
-//! Each stage has a line for each second of a measured window in which it occurred, with its name as the tag.
+//! The log has one line for each stage of a request and each measured second with samples of that
+//! stage. The line's tag is the name of the stage.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -36,7 +37,7 @@ impl Window {
     }
 }
 
-/// Writes the windows of consecutive runs to a file. Its times count from the start of the first run.
+/// Writes the windows of consecutive runs to a file. Times in the file count from the start of the first run.
 pub(crate) fn save(path: &Path, windows: &[Window]) -> Result<(), BenchError> {
     let started_ns = windows.first().map_or(0, |first| first.clock.unix_ns(0));
     let intervals = windows.iter().flat_map(|one| one.intervals(started_ns));

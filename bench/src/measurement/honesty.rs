@@ -57,8 +57,7 @@ fn median_bounds(sorted: &[f64]) -> Option<[f64; 2]> {
     best
 }
 
-/// Marks the latencies as valid or invalid. Only an open loop that kept its schedule gives valid
-/// ones.
+/// Marks the latencies as valid or invalid. They are valid only in an open loop that kept its schedule.
 pub(crate) fn judge_latency(report: &mut Report) {
     let late = report.generator.late_pct.unwrap_or(0.0);
     let why_not = if !report.generator.open_loop {

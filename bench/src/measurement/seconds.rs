@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 
 use crate::measurement::stages::latencies;
 
-/// The number of a value's leading bits that are kept by a histogram with three significant digits.
+/// The number of leading bits of a value that a histogram with three significant digits keeps.
 const BITS: u32 = 11;
 
 /// The count of each bucket, by second and name.

@@ -2,9 +2,8 @@
 //! stage.
 //!
 //! - Values are nanoseconds. Histograms with the same name are merged over cores and nodes.
-//! - On the leader, a request arrives and then passes through the six stages of the event loop, so
-//!   these seven times must add up to `server.e2e`. Any other histogram is shown but is not part of
-//!   that sum.
+//! - On the leader, a request passes through seven stages: its arrival, and the six stages of the event loop. Their
+//!   times must add up to `server.e2e`. Any other histogram is shown but is not part of that sum.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,20 +21,20 @@ pub(crate) const CHAIN: [&str; 7] = [
     "apply",
     "reply",
 ];
-/// The name of the time from the arrival of a request to the last byte of its reply, on the
-/// leader.
+/// The name of the histogram of the time from the arrival of a request to the last byte of its reply,
+/// on the leader.
 pub(crate) const SERVER_E2E: &str = "server.e2e";
-/// The name of the time from the scheduled start of a request to its reply, at the client.
+/// The name of the histogram of the time from the scheduled start of a request to its reply, at the client.
 pub(crate) const CLIENT_E2E: &str = "client.e2e";
-/// The name of the time from when the client could have sent a request to when it did.
+/// The name of the histogram of the client's lag: the time from when it could have sent a request to when it did.
 pub(crate) const CLIENT_LAG: &str = "client.lag";
-/// The name of the part of a request's round trip that was spent outside the server.
+/// The name of the histogram of the time that a request's round trip spends outside the server.
 pub(crate) const CLIENT_OUTSIDE: &str = "client.outside";
-/// The name of the time from the scheduled start of a cross-group chain to its end.
+/// The name of the histogram of the time from the scheduled start of a cross-group chain to its end.
 pub(crate) const CLIENT_CHAIN: &str = "client.chain";
-/// The name of the duration of a turn of a core's event loop.
+/// The name of the histogram of the time that one iteration (turn) of a core's event loop takes.
 pub(crate) const TURN: &str = "turn";
-/// The name of the delay of a timer that should fire every millisecond.
+/// The name of the histogram of the machine's jitter: how late a timer fires that is set for every millisecond.
 pub(crate) const HICCUP: &str = "hiccup";
 
 /// Returns an empty histogram for latencies of up to an hour, with three significant digits.
@@ -48,7 +47,7 @@ pub(crate) fn encode(histogram: &Histogram<u64>) -> String {
     STANDARD.encode(histograms::compress(histogram))
 }
 
-/// Returns each of these histograms as [`encode`] does, by name.
+/// Encodes each histogram with [`encode`], and returns the results by name.
 pub(crate) fn encode_all(all: &Histograms) -> BTreeMap<String, String> {
     BTreeMap::from_iter(all.iter().map(|(name, one)| (name.to_owned(), encode(one))))
 }

@@ -85,7 +85,7 @@ pub(crate) struct Tally {
     pub(crate) refused: BTreeMap<u32, u64>,
     /// The number of transfers in requests that were refused entirely, by the request's status.
     pub(crate) refused_requests: BTreeMap<u8, u64>,
-    /// The name of the first status that reported a full table or disk, at any time of the load.
+    /// The name of the first status that reported a full table or disk. It may come from outside the measured window.
     pub(crate) full: Option<String>,
     /// The number of requests that were scheduled in the measured window and were sent.
     pub(crate) departed: u64,

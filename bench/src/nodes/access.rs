@@ -17,7 +17,7 @@ use crate::nodes::target::Target;
 /// The maximum size of a file with a certificate, a key or CA certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The folder with the certificate of the load, whose holder is called `bench`.
+/// The folder with the load's client certificate, which is issued to the name `bench`.
 const CLIENT_FOLDER: &str = "client-bench";
 
 /// A function that makes the certificates of a run, given a folder, the cluster id and the number

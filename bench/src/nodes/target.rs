@@ -1,5 +1,5 @@
-//! The addresses of the replicas under test, which is all that the load and the verification need
-//! to know about a cluster.
+//! The addresses of the replicas under test. The load and the verification need to know nothing else
+//! about a cluster.
 //!
 //! - Core `c` of a node listens on the node's base port plus `c`.
 

@@ -1,4 +1,4 @@
-//! The drills of recovery from a disaster, which restore real clusters from their backup.
+//! The disaster recovery drills, which restore real clusters from their backups.
 //!
 //! | drill | the cluster under load | restored |
 //! |---|---|---|
@@ -32,7 +32,7 @@ use std::time::Duration;
 /// The transfers per second that a drill offers unless the options name a rate.
 const RATE: f64 = 50_000.0;
 /// The number of outages during the load of `travel`. The run is divided into this many equal parts,
-/// and an outage takes the second half of each.
+/// and the second half of each part is an outage.
 const DISTURBANCES: u32 = 6;
 
 /// Erases a cluster under load, restores it, and compares the data loss and the recovery time with the
@@ -115,8 +115,8 @@ pub fn travel(
     Ok(report)
 }
 
-/// Chooses a random time during the load to restore to. A uniformly chosen time would hardly ever
-/// fall inside a request, so three of four choices are derived from a request's timestamp.
+/// Chooses a random time during the load to restore to. A uniformly chosen time would hardly ever fall
+/// inside a request, so three in four choices are derived from a request's timestamp.
 fn choose_time(
     script: &Script,
     sent: &[Record],

@@ -1,8 +1,9 @@
-//! The benchmark of currency exchanges, each a chain of two transfers in the ledgers of two groups.
+//! The benchmark of currency exchanges. An exchange is a chain of two linked transfers, whose ledgers
+//! are in different groups.
 //!
-//! It first runs the main benchmark, and then sends exchanges through the gateway of a new cluster
-//! with the same options. Both directions are mixed in every request, every account has a balance
-//! limit, and all exchanges use the same two liquidity accounts.
+//! It first runs the main benchmark, and then sends exchanges through the gateway of a new cluster with
+//! the same options. Every request has exchanges in both directions, every account has a balance limit,
+//! and all exchanges use the same two liquidity accounts.
 
 mod books;
 
@@ -75,7 +76,7 @@ impl fmt::Display for ExchangesReport {
     }
 }
 
-/// The numbers of requests of all sessions, and the faults that the audit has found.
+/// The request counts, summed over all sessions, and the faults that the audit has found.
 #[derive(Default)]
 struct Counts {
     sent: u64,

@@ -23,8 +23,8 @@ const ELECTION_TIMEOUT: (&str, &str) = ("--election-timeout", "400ms");
 /// gigabytes from the shared disk.
 const RETENTION: [(&str, &str); 2] = [("--snapshot-after", "1GiB"), ("--log-keep", "2GiB")];
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// The number of times that `await_all` waits for the nodes to catch up. In each round a node
-/// applies what arrived during the previous one, so its lag shrinks.
+/// The number of times that `await_all` waits for the nodes to catch up. In each round a node applies
+/// the entries that arrived during the previous round, so its lag shrinks.
 const CATCH_UP_ROUNDS: u32 = 8;
 /// If no node finishes a chapter (a file of past transfers) for this long, the nodes are assumed to
 /// have written all their chapters.
@@ -113,7 +113,7 @@ impl<'a> Fleet<'a> {
         self.nodes.stop(&[node as usize - 1])
     }
 
-    /// Records a step. `ends_leader` says that it ends a leader which does not hand over its leadership.
+    /// Records a step for the report. `ends_leader` is true if the step stops a leader without a leadership transfer.
     pub(super) fn note(&mut self, what: String, ends_leader: bool) {
         self.events.push(Event {
             at_ns: self.clock.now(),
@@ -133,8 +133,8 @@ impl<'a> Fleet<'a> {
         self.spawn(self.nodes.command().args(words).arg("--addresses"))
     }
 
-    /// Starts a command in the background. Its last argument must be a flag that takes the nodes'
-    /// addresses, which are appended together with the cluster id.
+    /// Starts a command in the background. The nodes' addresses and the cluster id are appended, so the
+    /// command must end with the flag that takes the addresses.
     fn spawn(&mut self, command: &mut Command) -> Result<(), BenchError> {
         let addresses: Vec<String> = self.addresses().iter().map(ToString::to_string).collect();
         command
@@ -172,8 +172,8 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// Waits until every replica has applied as much as the most advanced one has now, and at least
-    /// one entry.
+    /// Waits until every replica has applied at least one entry, and has reached the index that its
+    /// group's most advanced replica has at the time of the call.
     fn await_present(&mut self) -> Result<(), BenchError> {
         let mut goals = BTreeMap::new();
         for one in self.until("answers of all nodes", |fleet| fleet.all_groups())? {
@@ -187,7 +187,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Waits until the nodes have written all their chapter files, and returns the time at which the
-    /// last one appeared.
+    /// last file appeared.
     pub(super) fn await_chapters(&mut self) -> Result<u64, BenchError> {
         let (mut made, mut at) = (0, self.clock.now());
         self.until("the last chapter", |fleet| {
@@ -235,8 +235,8 @@ impl<'a> Fleet<'a> {
         Some(all?.into_iter().flatten().collect())
     }
 
-    /// Returns the status of each group on the node with this index, or `None` until it has
-    /// started.
+    /// Returns the status of each group on the node with this index, or `None` if the node has not
+    /// finished starting.
     fn groups(&self, index: usize) -> Option<Vec<Group>> {
         serde_json::from_value(self.nodes.groups(index)?.into()).ok()
     }

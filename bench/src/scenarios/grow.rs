@@ -1,5 +1,5 @@
-//! The benchmark of growth, which enlarges a cluster and shrinks it again under the writes of the
-//! workload `bank`.
+//! The benchmark of growth, which enlarges a cluster and shrinks it again while the `bank` workload
+//! writes to it.
 //!
 //! ```text
 //! 3 nodes, 1 core, 1 group --> 2 cores --> 8 groups --> 6 nodes with 3 copies --> 3 nodes
@@ -25,7 +25,7 @@ const LEDGERS: u32 = 8;
 const FOUNDERS: u32 = 3;
 const CORES: u32 = 2;
 
-/// The transfers per second unless a rate is given. Twelve cores and the client share one machine.
+/// The default rate in transfers per second. It is low because twelve cores and the client share one machine.
 pub const RATE: f64 = 5_000.0;
 
 /// Runs the benchmark. It stops early if `stopped` becomes true.
@@ -44,7 +44,7 @@ pub fn run(options: &Options, stopped: &AtomicBool) -> Result<GrowthReport, Benc
 
 fn measure(fleet: &mut Fleet, load: &SteadyMix) -> Result<GrowthReport, BenchError> {
     fleet.await_all()?;
-    // Formatting writes many zeros to the disk that all nodes share, so it comes before the load.
+    // Formatting writes many zeros to the disk that all nodes share, so it is done before the load starts.
     let joining = (FOUNDERS + 1..=2 * FOUNDERS).map(|id| Ok(format!("{id}={}", fleet.join()?)));
     let joining = joining.collect::<Result<Vec<_>, BenchError>>()?.join(",");
     let (shares, run) = load.run(fleet, |fleet| change(fleet, &joining, load.account_count()))?;

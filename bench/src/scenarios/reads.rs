@@ -1,8 +1,9 @@
 //! The benchmark that shows how much the most expensive reads slow down concurrent payments.
 //!
 //! It fills the ledger of one group, and then offers payments at a fixed rate. For half of the time
-//! twelve clients repeat the most expensive reads, each on its own connection to the leader. The
-//! other half is split into a part before and a part after, because a machine's speed drifts.
+//! twelve clients repeat the most expensive reads, each on its own connection to the leader. The other
+//! half has no reads. It is split into one part before the reads and one after them, because a
+//! machine's speed drifts.
 
 mod books;
 mod queries;
@@ -26,11 +27,11 @@ pub use crate::scenarios::reads::queries::QueryReport;
 use crate::testbed::{poll, unique_cluster};
 use crate::throughput::cluster::Cluster;
 
-/// The time for which no node must have worked on its files before the measurement begins.
+/// The measurement begins once no node has worked on its files for this long.
 const QUIET: Duration = Duration::from_secs(1);
 /// The time that the nodes get to start, and later to write their transfers to chapter files.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// The default load in batches per second, and its upper limit in transfers per second.
+/// The default load, in batches per second. The next constant caps that load, in transfers per second.
 const BATCHES_PER_SECOND: f64 = 1_000.0;
 const RATE_MAX: f64 = 100_000.0;
 
@@ -48,11 +49,11 @@ pub struct ReadsReport {
     pub batch: u32,
     /// The offered load, in transfers per second.
     pub rate: f64,
-    /// The latency of a batch while nobody reads, from the time at which it was due.
+    /// The latency of a batch of payments while no reads run. It counts from the time at which the batch was due.
     pub alone: Summary,
     /// The latency of a batch while the reads run.
     pub beside_reads: Summary,
-    /// The 99th percentile latency while the reads run, divided by that without them.
+    /// The 99th percentile latency while the reads run, divided by the 99th percentile without reads.
     pub p99_ratio: f64,
     /// The number of elections during the measurement.
     pub elections: u64,

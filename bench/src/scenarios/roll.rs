@@ -85,8 +85,8 @@ struct Operator<'a> {
     clock: Clock,
     script: Script,
     random: SeededRandom,
-    /// The milliseconds that the command for the last membership change or upgrade took in its final,
-    /// undisturbed run.
+    /// The duration of the command for the last membership change or upgrade, in milliseconds. It is
+    /// measured on the command's final run, which is not killed.
     change_ms: usize,
 }
 
@@ -146,8 +146,8 @@ impl Operator<'_> {
         fill(&session, self.script.accounts(), || Ok(())).map(|()| session)
     }
 
-    /// Measures the sustainable rate in transfers per second. The time includes writing the transfers
-    /// to chapter files, which nodes postpone while they have free memory.
+    /// Measures the sustainable rate in transfers per second. Nodes postpone writing transfers to chapter files while
+    /// they have free memory, so the measured time includes the wait for those writes.
     fn capacity(&mut self) -> Result<f64, BenchError> {
         let session = self.open()?;
         let mut driver = Driver::new(self.clock, None).lasting(2 * self.options.warmup);
@@ -178,8 +178,7 @@ impl Operator<'_> {
         // The killed leader may still be catching up. Killing the next one now would be a second
         // failure.
         self.fleet.await_all()?;
-        // The pause is short, because the next joining node must catch up with all transfers made
-        // during it.
+        // The pause is short, because the next joining node must catch up with all transfers made in the pause.
         self.pause(1)
     }
 

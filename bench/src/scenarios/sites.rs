@@ -23,7 +23,7 @@ use crate::generator::ruled;
 use crate::measurement::report::{SCHEMA_VERSION, Summary};
 use crate::testbed::{Cluster, unique_cluster};
 
-/// The site of each node, and its distance from the first as a round trip in milliseconds.
+/// The site of each node, and its round-trip time to the first node in milliseconds.
 const SITES: [(&str, f64); 5] = [
     ("first", 0.0),
     ("first", 0.0),
@@ -34,7 +34,7 @@ const SITES: [(&str, f64); 5] = [
 
 const RULE: &str = "[[rule]]\nname = 'large'\nwhen = { amount_above = 1 }\nsites = 3\n";
 
-/// The amount of each client's payments, and their number per second.
+/// For each client, the amount of a payment and the number of payments per second.
 const CLIENTS: [(u128, f64); 2] = [(1, 100.0), (2, 10.0)];
 
 /// The result of the benchmark.

@@ -1,4 +1,4 @@
-//! Offers the bank's mix at a steady rate while a scenario changes the cluster, and then verifies the ledger.
+//! Sends the `bank` workload at a steady rate while a scenario changes the cluster, and then verifies the ledger.
 
 use engine::LedgerClient;
 use ledger::transfer::Transfer;
@@ -95,7 +95,8 @@ impl SteadyMix {
     }
 }
 
-/// Returns the function that makes the requests, which must be called in the order of their numbers.
+/// Returns the function that builds a request from its number. That function must be called with the
+/// numbers in order.
 fn requests(mix: &Mix) -> impl FnMut(u64) -> Vec<Transfer> {
     let ledgers = mix.ledgers.len();
     let mut streams = Vec::from_iter((0..ledgers).map(|ledger| Stream::new(mix, ledger)));

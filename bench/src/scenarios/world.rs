@@ -12,8 +12,8 @@
 //! - Payments to remote regions have their own sessions, so that local payments never wait for
 //!   them.
 //! - In the end every payment must be complete or absent, and the debts between regions must match.
-//!   After the loss of a cluster, a payment may also be partial if the reconciliation lists it and
-//!   books it to a suspense account.
+//!   After the loss of a cluster a payment may also be partial, but the reconciliation must then list
+//!   it and book it to a suspense account.
 
 pub mod atlas;
 mod bank;
@@ -52,8 +52,8 @@ pub struct WorldOptions {
     pub regions: Vec<String>,
     /// The number of nodes per region. They are placed at sites in its country.
     pub replicas: u32,
-    /// The number of nodes of a separate decision cluster, which records whether cross-region
-    /// payments commit. With 0, the payer's region records that.
+    /// The number of nodes of a separate decision cluster, which records whether cross-region payments
+    /// commit. With 0, the payer's region records the decisions.
     pub decision_nodes: u32,
     /// The payments per second in each region.
     pub rate: f64,
@@ -61,8 +61,8 @@ pub struct WorldOptions {
     pub abroad: u32,
     /// The duration of the load.
     pub duration: Duration,
-    /// The region that is cut off for a part of the run. The value `sites` instead pauses the nodes
-    /// of each site in turn.
+    /// The region that is cut off for a part of the run. With the value `sites`, no region is cut off,
+    /// and the nodes of each site are paused in turn.
     pub cut: Option<String>,
     /// True to kill a majority of the decision cluster for a part of the run, after any cut.
     pub kills_deciders: bool,
@@ -117,8 +117,10 @@ pub fn run_planned(options: &WorldOptions, plan: &Path) -> Result<PlannedReport,
     ))
 }
 
-/// Runs the benchmark, in which a region or the decision cluster `decisions` loses all its disks
-/// after the other outages. It is restored from its backup and reconciled under load.
+/// Runs the benchmark with a disaster after the other outages: the cluster `name` loses all its disks.
+///
+/// That cluster is a region, or the decision cluster `decisions`. It is restored from its backup and
+/// reconciled under load.
 pub fn run_losing(options: &WorldOptions, name: &str) -> Result<LossReport, BenchError> {
     let decisions = (options.decision_nodes > 0).then_some(DECISIONS);
     let mut names = options.regions.iter().map(String::as_str).chain(decisions);

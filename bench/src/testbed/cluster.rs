@@ -32,13 +32,13 @@ use zerocopy::IntoBytes;
 
 /// The time that a process has to exit after SIGTERM before it is killed, in nanoseconds.
 const STOP_TIMEOUT_NS: u64 = 5_000_000_000;
-/// The fewest ports that are left free for a node, so that it can restart with more cores.
+/// The minimum number of ports that are set aside for a node, so that it can restart with more cores.
 const PORTS_MIN: u32 = 4;
 /// The time that a core has to answer a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The addresses that are set aside for a node's other ports. The node listens on one only if it is
-/// started with the flag for that port.
+/// The addresses that are set aside for a node's other ports. The node listens on such an address only
+/// if it is started with the matching flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
     /// The address for `--tigerbeetle`.
@@ -71,7 +71,7 @@ pub struct Cluster {
     pub ignores_variables: bool,
     /// The environment variables that every node and every command gets.
     pub variables: Vec<(&'static str, String)>,
-    /// The options, of which those that concern `quorate format` and `quorate start` are used.
+    /// The benchmark's options. Only those that concern `quorate format` and `quorate start` are used.
     pub options: Options,
 }
 
@@ -236,8 +236,8 @@ impl Cluster {
         prepare(command.args(flags), self.id(node))
     }
 
-    /// Formats all nodes. That can take seconds, so their ports are held meanwhile to keep other runs
-    /// from taking them.
+    /// Formats all nodes. Formatting can take seconds, so the nodes' ports stay bound meanwhile to keep
+    /// other runs from taking them.
     pub fn format_all(&self, flags: &[&str]) -> Result<(), BenchError> {
         let cores = |node| (0..self.target.cores).map(move |core| self.target.address(node, core));
         let _reserved = Vec::from_iter((0..self.count()).flat_map(cores).map(TcpListener::bind));
@@ -253,8 +253,8 @@ impl Cluster {
         }
     }
 
-    /// Runs `quorate backup restore` for all nodes at once, as their machines would, and returns the time
-    /// that each has restored. Without a `time` they restore the newest restore point.
+    /// Runs `quorate backup restore` for all nodes in parallel, and returns the time to which each node
+    /// was restored. If `time` is `None`, the nodes use the newest restore point.
     pub fn restore(
         &self,
         store: &str,
@@ -410,8 +410,8 @@ impl Cluster {
         texts.collect()
     }
 
-    /// Returns the status of each of a node's cores that runs a group, or `None` unless all of them
-    /// answer.
+    /// Returns the statuses of those cores of a node that run a group. Returns `None` if any of these
+    /// cores does not answer.
     pub fn status(&self, node: usize) -> Option<Vec<Value>> {
         let cores = 0..self.target.cores.min(self.target.groups);
         let status = |core| {
@@ -470,8 +470,8 @@ pub fn unique_cluster(clock: Clock) -> u64 {
     (clock.started_unix_ms() ^ (u64::from(std::process::id()) << 40)) >> 1
 }
 
-/// Makes a temporary folder in `parent`. The default is the system's temporary folder, or
-/// `/var/tmp` if the system's is in memory, where no write would be durable.
+/// Makes a temporary folder in `parent`. The default parent is the system's temporary folder. If that
+/// folder is in memory, no write would be durable, so `/var/tmp` is used instead.
 pub(crate) fn make_folder(parent: Option<&Path>) -> Result<TempDir, BenchError> {
     let (system, on_disk) = (std::env::temp_dir(), Path::new("/var/tmp"));
     let is_in_memory = |folder| Disk::under(folder).ok().map(|disk| disk.in_memory());

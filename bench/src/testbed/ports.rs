@@ -1,8 +1,8 @@
 //! Finds free TCP ports on the loopback interface for nodes and relays.
 //!
-//! A port is unbound before its node starts and while that node is down, so another process could
-//! take it. Each process therefore claims whole blocks of ports, and uses only its own. A claim is a UDP
-//! socket on the block's first port, which the kernel releases however the process ends.
+//! A port is unbound before its node starts and while that node is down, so another process could take
+//! it. Each process therefore claims whole blocks of ports, and uses only its own. A claim is a UDP
+//! socket on the block's first port, so the kernel releases the claim no matter how the process ends.
 
 use crate::basics::error::BenchError;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub fn loopback(port: u16) -> SocketAddr {
 /// The search goes through the entire range before it returns a port again. A node that is down
 /// for a while therefore does not lose its ports to another node of this process.
 pub fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchError> {
-    // Each process begins its search elsewhere, so that it seldom meets the claims of others.
+    // Each process starts its search at a different port, so that it seldom meets other processes' claims.
     static SEARCH: LazyLock<Mutex<Search>> = LazyLock::new(|| {
         Mutex::new(Search::from_position(
             std::process::id() % 256 * u32::from(BLOCK_PORTS),
@@ -79,7 +79,7 @@ impl Search {
     }
 }
 
-/// Returns the port at this position of the search, unless `count` ports from there would leave the range.
+/// Returns the port at this position of the search, or `None` if `count` consecutive ports would not fit there.
 fn first_port(position: u32, count: u16) -> Option<u16> {
     let first = PORTS.start + (position as usize % PORTS.len()) as u16;
     (first + count <= PORTS.end).then_some(first)

@@ -70,8 +70,10 @@ impl Drop for Process {
 pub(super) struct Processes(pub(super) Vec<Option<Process>>);
 
 impl Drop for Processes {
-    /// Kills all before any is awaited. A thread of idle priority needs a processor even to exit, and on a busy
-    /// machine it may get none for a minute while the other nodes run.
+    /// Kills all processes before waiting for any of them.
+    ///
+    /// A thread of idle priority needs a processor even to exit. On a busy machine it may get none for
+    /// a minute while the other nodes are still running.
     fn drop(&mut self) {
         for process in self.0.iter_mut().flatten() {
             let _ = process.child.kill();

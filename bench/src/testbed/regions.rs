@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-/// A temporary folder with the certificates and the maps of some regions. Clusters that have their
-/// folders in it must be dropped first.
+/// A temporary folder with the certificates and the maps of some regions. Any cluster that keeps its
+/// data in this folder must be dropped before this value.
 #[derive(Debug)]
 pub struct Regions {
     folder: TempDir,
@@ -39,7 +39,7 @@ pub struct MapEntry {
     pub accounts_of: Vec<(String, Vec<u128>)>,
     /// The accounts that record the debt to each other region, by the name of that region.
     pub settlement: Vec<(String, Vec<u128>)>,
-    /// The accounts that take the debts of payments which another region has lost.
+    /// The suspense accounts, to which a payment's debt is booked if another region has lost its part of the payment.
     pub suspense: Vec<u128>,
     /// The ids of the lost clusters from which this one was restored.
     pub succeeds: Vec<u64>,

@@ -23,14 +23,14 @@ pub(crate) enum State {
     /// The relay delivers nothing and reports no error, like a network that drops packets. It
     /// delivers the queued bytes when it is open again.
     Held,
-    /// The relay closes its connections, and every new one at once.
+    /// The relay closes its connections, and closes every new connection at once.
     Closed,
 }
 
 /// A relay to one or more consecutive ports, such as those of the cores of a node.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    /// The address that stands in for the first port.
+    /// The relay's own address for the first of these ports.
     pub(crate) address: SocketAddr,
     /// The relay's number in the forwarding thread (`pump`).
     number: usize,

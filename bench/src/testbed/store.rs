@@ -1,7 +1,7 @@
 //! The object store of one cluster in a benchmark, and its outages.
 //!
-//! Each cluster gets a new folder or prefix within the store that the user has named. A folder is
-//! removed at the end, and objects in a bucket stay.
+//! Each cluster gets a new folder or prefix within the store that the user has named. At the end a
+//! folder is removed, but objects in a bucket are not deleted.
 
 use crate::basics::error::BenchError;
 use crate::testbed::make_folder;
@@ -109,8 +109,8 @@ impl Store {
             relay.set(if is_away { State::Closed } else { State::Open });
         }
         match &self.location {
-            // The folder is swapped with a file atomically, so that no node can create it
-            // again in between.
+            // The folder is atomically swapped with a file, so that no node can recreate the folder
+            // during the swap.
             Location::Folder(path) if path.is_dir() == is_away => {
                 let file = path.with_extension("away");
                 rustix::fs::renameat_with(CWD, path, CWD, &file, RenameFlags::EXCHANGE)

@@ -177,7 +177,7 @@ fn throughput(options: &Options, measured: &Measured) -> Claim {
     }
 }
 
-/// Returns the counts per second without the last one, if the window ended within that second.
+/// Returns the counts per second. The last count is dropped if the measured window covers only a part of that second.
 fn whole_seconds<'a>(options: &Options, by_second: &'a [u64]) -> &'a [u64] {
     let seconds = usize::try_from(options.duration.as_secs()).unwrap_or(usize::MAX);
     &by_second[..by_second.len().min(seconds)]
@@ -189,7 +189,7 @@ fn status_name(status: u32) -> String {
     known.unwrap_or_else(|| status.to_string())
 }
 
-/// Returns the servers' durability mode, such as `dsync`, if all that answer report the same one.
+/// Returns the servers' durability mode, such as `dsync`, if all servers that have answered report the same mode.
 fn stated_mode(measured: &Measured) -> Option<String> {
     let mut modes = measured
         .loaded

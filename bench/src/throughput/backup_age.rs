@@ -52,8 +52,8 @@ impl fmt::Display for BackupAge {
 /// The results of the listings so far.
 #[derive(Debug, Default)]
 struct Seen {
-    /// For each new restore point, the time when it was first listed and the time that it restores,
-    /// both on the run's clock.
+    /// Two times for each new restore point: when it first appeared in a listing, and the time to which
+    /// it restores. Both are on the run's clock.
     restore_points: Vec<(u64, u64)>,
     /// The error of the last listing, if it failed.
     error: Option<String>,

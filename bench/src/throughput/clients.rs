@@ -51,7 +51,7 @@ use crate::throughput::assemble::Measured;
 
 /// The first ledger of a run, unless the user names another.
 pub const FIRST_LEDGER: u32 = 900_000;
-/// The largest number of sessions, which is half of what a cluster can have.
+/// The largest number of sessions that a run may use. It is half of a cluster's limit.
 const SESSIONS_MAX: u32 = 128;
 
 /// A cluster that is running already.
@@ -60,15 +60,17 @@ const SESSIONS_MAX: u32 = 128;
 pub enum Existing {
     /// A cluster that is reached through the ledger client.
     Nodes(Discovery),
-    /// The number of a cluster and its gateways, or the replicas of TigerBeetle, in the cluster's order.
+    /// A cluster that is reached through TigerBeetle's protocol: its number, and its gateways or
+    /// TigerBeetle replicas in the cluster's order.
     Gateways(u64, Vec<Place>),
 }
 
 impl Existing {
     /// Returns whether an operator has turned off the check that numeric ids are unique across groups.
-    /// TigerBeetle's protocol cannot read that setting, so gateways are probed with an invalid transfer that is
-    /// sent to two ledgers. Neither attempt books anything. With the check, the second one fails because the first
-    /// has used up the id.
+    ///
+    /// TigerBeetle's protocol cannot read that setting, so gateways are probed with an invalid transfer
+    /// that is sent to two ledgers. Neither attempt books anything. If the check is on, the second
+    /// attempt gets a different status, because the first has used up the id.
     fn exempts_numeric_ids(&self, session: &Session, mix: &Mix) -> bool {
         let Self::Nodes(discovery) = self else {
             let unused = u128::from(mix.run) << 64 | u128::from(u64::MAX >> 1);
@@ -85,8 +87,8 @@ impl Existing {
             && client.group_count().is_ok_and(|groups| groups > 1)
     }
 
-    /// Opens the sessions. Gateways do not report the numbers of cores and groups, so with them the
-    /// returned `Target` has 0 for both.
+    /// Opens the sessions. Gateways do not report the numbers of cores and groups, so both numbers are
+    /// 0 in the returned `Target` if gateways are used.
     fn connect(&self, options: &Options) -> Result<(Target, Vec<Session>), BenchError> {
         let node = |id, base| Node {
             id,
@@ -141,11 +143,12 @@ pub struct ClientLoad {
     /// True to send the load to the HTTP API of a temporary cluster without TLS. The ledger client still
     /// opens the accounts and verifies the result.
     pub uses_http: bool,
-    /// The number of requests in 100 in which one payment of the workload `bank` is refused.
+    /// The percentage of the `bank` workload's requests that contain one payment which the ledger will refuse.
     pub refusing: u8,
-    /// The timeout of the holds of the workload `bank`, or zero for none. The HTTP load sends none.
+    /// The timeout of the `bank` workload's pending transfers (holds), or zero for no timeout. The HTTP
+    /// load sends no timeout.
     pub hold_timeout: std::time::Duration,
-    /// The bytes attached to each transfer. It needs the ledger client.
+    /// The bytes attached to each transfer. Only the ledger client supports attachments.
     pub attachment_bytes: u16,
     /// The cluster to load instead of a temporary one. Its accounts and transfers stay there for ever.
     pub existing: Option<Existing>,
@@ -156,7 +159,7 @@ pub struct ClientLoad {
 }
 
 impl ClientLoad {
-    /// Returns the names of the workload and of the protocol.
+    /// Returns the workload's name and the protocol's name.
     pub(crate) const fn names(&self) -> (&'static str, &'static str) {
         (
             if self.is_bank { "bank" } else { "plain" },
@@ -354,7 +357,7 @@ fn mix_of(load: &ClientLoad, supervisor: Supervisor) -> Result<Mix, BenchError> 
     Mix::new(load, supervisor.options, groups, run)
 }
 
-/// Opens the accounts, sends the load and verifies it. If `http` has addresses, the load goes to those.
+/// Opens the accounts, sends the load and verifies it. If `http` has addresses, the load goes to these HTTP APIs.
 fn measure(
     mix: &Mix,
     supervisor: Supervisor,

@@ -26,8 +26,8 @@ impl Cluster {
         Self::start_with(options, cluster, None, &[])
     }
 
-    /// Formats and starts the replicas, with TLS if `certify` is given. Each replica also gets the
-    /// element of `flags` that has its index.
+    /// Formats and starts the replicas, with TLS if `certify` is given. The replica with index `i` also
+    /// gets the flag `flags[i]`.
     pub(crate) fn start_with(
         options: &Options,
         cluster: u64,

@@ -32,14 +32,16 @@ use cold::location::Location;
 use ledger::limits::ROWS_MAX;
 use std::time::Duration;
 
-/// The transfers per second for which the replicas' limit is sized if no rate is given.
+/// If no rate is given, the replicas' limit of transfers is sized for this many transfers per second.
 const RATE_MAX: f64 = 16e6;
 /// The bytes of memory that a transfer takes in a replica, including its indexes and rounded up.
 const TRANSFER_BYTES: u64 = 192;
 /// The lowest limit of transfers that the replicas get.
 const TRANSFERS_MIN: u64 = 1_000_000;
-/// At most `1 / WAITING_SHARE` of the available memory is prefaulted. `quorate start` keeps that share
-/// for transfers that are not yet written to chapter files, and reuses the memory once they are.
+/// At most `1 / WAITING_SHARE` of the available memory is prefaulted.
+///
+/// `quorate start` keeps that share for transfers that are not yet written to chapter files, and reuses
+/// the memory once they have been written.
 const WAITING_SHARE: u64 = 8;
 
 /// Optional features of a run, in addition to its [`Options`]. The default enables none of them.
@@ -55,11 +57,11 @@ pub struct Extras<'a> {
     /// True to check every transfer against 64 ledger rules, of which one tracks a daily total for each
     /// account.
     pub rules: bool,
-    /// Lets the replicas back up, and measures the age of the backup. Each run uses a new folder or
-    /// prefix in this object store, or a temporary folder with `Some(None)`.
+    /// Makes the replicas write a backup, and measures its age. Each run uses a new folder or prefix in
+    /// this object store. `Some(None)` selects a temporary folder.
     pub backup: Option<Option<&'a Location>>,
-    /// Sends the load as applications do, instead of straight to the groups' leaders. It cannot be
-    /// combined with `scrape`, and only the ledger client can be combined with `certify`.
+    /// Sends the load as applications do, instead of straight to the groups' leaders. This excludes
+    /// `scrape`. With `certify`, the load must use the ledger client.
     pub clients: Option<&'a ClientLoad>,
 }
 
@@ -202,7 +204,7 @@ fn whole(
     };
     let measured = measured.and_then(|mut measured| {
         if let Some(watcher) = watcher {
-            // The backup must catch up with the load. One that uploads nothing would cost nothing,
+            // The backup must catch up with the load. A backup that uploads nothing would cost nothing,
             // and make the rate look too high.
             let (timeline, during) = (measured.loaded.timeline, Phase::Settle);
             let check = || check_cancelled(progress, during).and_then(|()| watch(during));
@@ -228,8 +230,8 @@ fn with_replicas_messages(error: BenchError, cluster: &Cluster) -> BenchError {
     }
 }
 
-/// Runs the benchmark on replicas that are already running, and leaves them running. They must have
-/// no transfers other than those of this run.
+/// Runs the benchmark on replicas that are already running, and leaves them running. The replicas must
+/// have no transfers other than those of this run.
 ///
 /// # Errors
 /// Fails as `run` does.
@@ -328,8 +330,8 @@ fn measure(
     })
 }
 
-/// Makes `options.repeats` runs. Returns the report of the first one that failed its verification,
-/// or else of the one with the median rate.
+/// Makes `options.repeats` runs. Returns the report of the first run that failed its verification. If
+/// all passed, returns the report of the run with the median rate.
 fn repeat(
     options: &Options,
     extras: Extras,
@@ -400,14 +402,14 @@ fn median_position(rates: &[f64]) -> usize {
 const RATE_EXPECTED_MAX: f64 = 1_600_000.0;
 /// The highest rate of batches per second that is expected on one machine.
 const BATCHES_EXPECTED: f64 = 120_000.0;
-/// The bytes that a packed transfer takes in the log, and the further bytes that each batch takes.
+/// The bytes that a packed transfer takes in the log. The next constant is the overhead of each batch.
 const LOG_BYTES_PER_TRANSFER: u64 = 32;
 const LOG_BYTES_PER_BATCH: u64 = 500;
 /// The largest amount of log that is preallocated per replica, in bytes.
 const LOG_BYTES_MAX: u64 = 4 << 30;
 
-/// Fills in the options that were left open: limits that the run will not reach, and the amounts of
-/// memory and log to prepare.
+/// Fills in the options that the user has not set. It chooses limits that the run will not reach, and
+/// how much memory to prefault and log to preallocate.
 pub(crate) fn with_limits(options: &Options) -> Options {
     let seconds = (options.duration + options.warmup).as_secs_f64() + 1.0;
     let wanted = (options.rate.unwrap_or(RATE_MAX) * seconds * 1.2) as u64;

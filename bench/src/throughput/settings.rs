@@ -1,4 +1,5 @@
-//! The table of the settings that determine what a run measures. Reports are compared and merged by it.
+//! The table of the settings that determine what a run measures. Comparisons and merges of reports
+//! check this table.
 //!
 //! The code destructures the options field by field, so a new option does not compile until it is either listed or
 //! explicitly ignored here.
@@ -46,7 +47,7 @@ pub(crate) fn table(
     )
 }
 
-/// Shows a value, or the word that stands for its absence.
+/// Formats an optional value, or returns the given word if the value is `None`.
 pub(crate) fn or(value: Option<impl Debug>, absent: &str) -> String {
     value.map_or_else(|| absent.to_owned(), |value| format!("{value:?}"))
 }

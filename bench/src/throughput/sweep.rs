@@ -21,7 +21,8 @@ use crate::throughput::run::{Extras, run_in_detail};
 /// The fractions of the capacity that are offered.
 const PARTS: [f64; 6] = [0.1, 0.25, 0.5, 0.7, 0.85, 1.0];
 const HALVINGS: usize = 3;
-/// A rate is served if at least this part of it is acknowledged within the measured window.
+/// A rate counts as served if at least this fraction of the offered transfers is acknowledged within
+/// the measured window.
 const SERVED_MIN: f64 = 0.9;
 
 /// One rate that was offered.
@@ -55,7 +56,8 @@ pub struct Sweep {
     pub capacity: String,
     /// The steps, by rising rate.
     pub steps: Vec<Step>,
-    /// The report of a run that has failed its verification, or else that of the best rate, or else that of the closed loop.
+    /// The report of a run that has failed its verification. If all runs have passed, it is the report
+    /// of the best rate, or of the closed loop if no rate has met the goal.
     pub report: DetailedReport,
 }
 
@@ -143,7 +145,8 @@ fn missed(report: &Report, rate: f64, is_in_time: Option<bool>) -> Option<&'stat
     }
 }
 
-/// Returns the highest rate that `keeps` has accepted. Each accepted rate is higher than those before it.
+/// Searches for the highest rate at which `keeps` returns true. Each accepted rate is higher than the
+/// previously accepted one.
 fn search(
     capacity: f64,
     mut keeps: impl FnMut(f64) -> Result<bool, BenchError>,

@@ -50,8 +50,8 @@ impl State {
 
     fn post(&mut self, group: usize, number: u128) -> Stands {
         self.chains += 1;
-        // The fault drops every 20th post. Even-numbered posts go to the group that records a chain's
-        // commit decision, so only that group is affected.
+        // The fault drops every 20th post. That is an even-numbered post, and those go to the group
+        // that records a chain's commit decision, so only that group is affected.
         let forgets = self.fault == Fault::HalfChain && self.chains.is_multiple_of(20);
         for replica in &mut self.replicas {
             let event = replica[group].reserved[&number];

@@ -1,7 +1,8 @@
 //! Measures the example's ledger with entries of two legs, and the built-in ledger with plain transfers.
 //!
-//! Each has three replicas and its client in this process, with default settings. They take turns, because a
-//! machine's speed drifts. The arguments are the seconds of a turn, the number of turns, and the number of accounts.
+//! Each ledger has three replicas and its client in this process, with default settings. The two
+//! ledgers are measured in alternating turns, because a machine's speed drifts. The arguments are the
+//! seconds of a turn, the number of turns, and the number of accounts.
 
 #![allow(clippy::print_stdout)]
 

@@ -41,12 +41,14 @@ use tigerbeetle as tb;
 
 const M: u64 = 1_000_000;
 
-/// The largest number of transfers whose memory is prefaulted before the load. This many may stay in
-/// memory, at 192 bytes each, until they are written to a chapter file.
+/// The largest number of transfers for which memory is prefaulted before the load.
+///
+/// A node may keep this many in memory, at 192 bytes each, until it writes them to a chapter (a file of
+/// past transfers).
 const RESERVED_MAX: u64 = 16 * M;
 
-/// The bytes of log that are always preallocated, and the most that is added for a run's expected
-/// writes. TigerBeetle preallocates 1 GiB when its file is formatted.
+/// The bytes of log that are always preallocated. A run adds its expected writes, up to the next
+/// constant. For comparison, TigerBeetle preallocates 1 GiB when its file is formatted.
 const PREALLOCATED: u64 = 256 << 20;
 const PREALLOCATED_MAX: u64 = 2 << 30;
 
@@ -340,8 +342,10 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
     }
 }
 
-/// Prints the table row of the median run, and returns its thousands of transfers per second and
-/// its bytes written per transfer. The last two arguments are the same figures for TigerBeetle.
+/// Prints the table row of the median run.
+///
+/// Returns that run's rate, in thousands of transfers per second, and its bytes written per transfer.
+/// The last two arguments are the same figures for TigerBeetle.
 fn print(name: &str, mut runs: Vec<Run>, theirs: f64, theirs_bytes: f64) -> (f64, f64) {
     runs.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
     let (run, worst) = (&runs[(runs.len() - 1) / 2], runs[0].thousands());

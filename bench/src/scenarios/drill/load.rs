@@ -16,9 +16,9 @@ use ledger::account::Account;
 use ledger::transfer::Transfer;
 use std::time::Duration;
 
-/// The lowest id of the accounts and transfers that probe whether a restored cluster accepts writes.
+/// The lowest id of the probe accounts and transfers, which test whether a restored cluster accepts writes.
 const PROBES: u128 = 1 << 100;
-/// The timeout after which a transfer that probes a restored cluster is sent again.
+/// The timeout after which a probe transfer is sent to a restored cluster again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to a cluster as soon as one of its nodes answers.
@@ -60,7 +60,7 @@ pub(super) fn pay_in_every_group(fleet: &mut Fleet, script: &Script) -> Result<(
     Ok(())
 }
 
-/// The sessions of a running load. Dropping them abandons it.
+/// The sessions of a running load. Dropping this value abandons the load.
 pub(super) struct Load {
     sessions: Workers<Result<Vec<Record>, BenchError>>,
     pub(super) driver: Driver,
@@ -97,7 +97,8 @@ impl Load {
         self.abandon()
     }
 
-    /// Returns all requests in their order. Those that are in flight stay in doubt.
+    /// Stops the load without waiting for replies, and returns all requests in order. Requests in
+    /// flight stay in doubt.
     pub(super) fn abandon(mut self) -> Result<Vec<Record>, BenchError> {
         let histories: Result<Vec<_>, _> = self.sessions.stop()?.into_iter().collect();
         let mut records = histories?.concat();

@@ -17,8 +17,8 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// Creates targets under which the writes of the last `loss` before the disaster may be lost,
-    /// and the restored cluster must serve within `recovery`.
+    /// Creates the targets. `loss` is the longest period of writes that a disaster may lose, and
+    /// `recovery` is the time within which the restored cluster must serve.
     #[must_use]
     pub fn new(loss: Duration, recovery: Duration) -> Self {
         Self { loss, recovery }
@@ -67,8 +67,8 @@ pub struct DrillReport {
     backup: BackupAge,
     /// The disturbances during the load.
     pub(super) events: Vec<String>,
-    /// The data loss of an erased cluster: the seconds from the oldest lost transfer until the nodes
-    /// were dead.
+    /// The data loss of an erased cluster: the seconds between the oldest lost transfer and the death
+    /// of the nodes.
     lost_s: Option<f64>,
     pub(super) restores: Vec<Restored>,
     /// The recovery objectives that were missed.

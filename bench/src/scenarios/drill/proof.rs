@@ -21,8 +21,8 @@ pub(super) struct Tally {
     timestamps: Vec<Option<u64>>,
 }
 
-/// Verifies the cluster that got the load, and updates each unanswered request with its actual
-/// outcome in that cluster.
+/// Verifies the original cluster, which received the load. Updates each unanswered request with its
+/// actual outcome in that cluster.
 pub(super) fn settle_doubts(
     fleet: &mut Fleet,
     script: &Script,

@@ -1,4 +1,4 @@
-//! The ledger that the reads search, and the payments that run at the same time.
+//! The ledger that the expensive reads search, and the payments that run at the same time.
 //!
 //! The ledger is the worst case for the indexes. Every transfer debits the same account and
 //! has the same user data, and all amounts have the same magnitude.
@@ -67,7 +67,7 @@ impl<'a> Books<'a> {
         })
     }
 
-    /// Offers payments between any two accounts for this long, and returns the latencies.
+    /// Offers payments between arbitrary accounts for the duration `time`, and returns the latencies.
     pub(super) fn pay(&mut self, time: Duration) -> Result<Histogram<u64>, BenchError> {
         let (options, accounts) = (self.options, u64::from(self.options.accounts));
         let payment = |id: u64| {

@@ -25,7 +25,7 @@ use crate::scenarios::reads::books::{AMOUNT, BUSY_ACCOUNT, USER_DATA};
 
 /// The timeout for connecting and for sending.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The interval at which a reader that waits for a reply checks whether it should stop.
+/// While a reader waits for a reply, it checks at this interval whether it should stop.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The numbers of answers and refusals for one kind of read, and its latency.
@@ -34,7 +34,7 @@ const LOOK: Duration = Duration::from_millis(50);
 pub struct QueryReport {
     /// The operation, and what makes it expensive.
     pub name: &'static str,
-    /// The number of reads that were answered. One more was in progress at the end.
+    /// The number of reads that were answered. This excludes the read that was in progress when the run ended.
     pub answered: u64,
     /// The mean time until the answer, or null if there was none.
     pub mean_ns: Option<u64>,

@@ -5,8 +5,8 @@ use crate::driver::history::Record;
 use serde::Serialize;
 use std::fmt;
 
-/// A request counts as affected by a failover if it is scheduled within this time after a leader
-/// was killed. It waits for the election, or behind requests that did.
+/// A request counts as affected by a failover if it is scheduled within this time after a leader was
+/// killed. Such a request waits for the election, or is queued behind requests that waited for it.
 const FAILOVER_NS: u64 = 2_000_000_000;
 
 /// One step of the change, such as starting or killing a node.
@@ -14,7 +14,7 @@ const FAILOVER_NS: u64 = 2_000_000_000;
 pub(crate) struct Event {
     pub(crate) at_ns: u64,
     pub(crate) what: String,
-    /// True if the step ended a leader that did not hand over its leadership.
+    /// True if the step stopped a leader without a leadership transfer.
     pub(crate) ends_leader: bool,
 }
 

@@ -1,9 +1,8 @@
 //! The atlas, which holds sites and the measured round-trip times between them.
 //!
-//! It is read from two files: `PREFIX_sites.csv` with the columns `name,iso2,..`, among which may be
-//! `lat`, `lon` and `continent`, and
-//! `PREFIX_rtt.csv` with the columns `from,to,p50_ms,..`. Without files, it has built-in cities and
-//! modelled times.
+//! It is read from two files: `PREFIX_sites.csv` with the columns `name,iso2,..` (optionally also
+//! `lat`, `lon` and `continent`), and `PREFIX_rtt.csv` with the columns `from,to,p50_ms,..`. Without
+//! these files, the atlas uses built-in cities and modelled times.
 
 use crate::basics::error::BenchError;
 use csv::StringRecord;
@@ -140,7 +139,8 @@ impl Atlas {
         [&self.sites[site].1, &self.continents[site]]
     }
 
-    /// Returns both sites and the milliseconds of each round trip that was measured, and not modelled.
+    /// Lists the round trips that were measured rather than modelled, each as two sites and the
+    /// milliseconds between them.
     pub fn measurements(&self) -> impl Iterator<Item = (usize, usize, f64)> {
         let all = self.round_trips.iter().filter(|_| self.is_measured);
         all.map(|((from, to), millis)| (*from, *to, *millis))
@@ -164,15 +164,15 @@ impl Atlas {
         &self.sites[site].0
     }
 
-    /// Returns the round-trip time between two sites in milliseconds. It falls back to the
-    /// measurement in the other direction, and then to 0.
+    /// Returns the round-trip time between two sites in milliseconds. If that direction is missing,
+    /// returns the time for the opposite direction, or else 0.
     pub(crate) fn round_trip_ms(&self, from: usize, to: usize) -> f64 {
         let known = |ends| self.round_trips.get(&ends).copied();
         known((from, to)).or(known((to, from))).unwrap_or(0.0)
     }
 
-    /// Chooses `count` sites of a country, so that the others are as close as possible to the
-    /// first. Returns `None` if the country has too few sites.
+    /// Chooses `count` sites of a country, such that the first site is as close as possible to the
+    /// other chosen sites. Returns `None` if the country has too few sites.
     pub(crate) fn of_country(&self, country: &str, count: usize) -> Option<Vec<usize>> {
         let all = (0..self.sites.len()).filter(|site| self.sites[*site].1 == country);
         let all: Vec<usize> = all.collect();
@@ -185,8 +185,8 @@ impl Atlas {
         choices.min_by(|one, other| far(one).total_cmp(&far(other)))
     }
 
-    /// Chooses `count` sites in different countries for a decision cluster. The first one minimises
-    /// the longest round trip to any of `ends`, and the others are the nearest to it.
+    /// Chooses `count` sites in different countries for a decision cluster. The first site minimises
+    /// the longest round trip to any of `ends`. The other sites are those nearest to the first.
     pub(crate) fn between(&self, ends: &[usize], count: usize) -> Vec<usize> {
         let far = |site: usize| {
             let round_trips = ends.iter().map(|end| self.round_trip_ms(site, *end));
@@ -209,7 +209,7 @@ impl Atlas {
         [first].into_iter().chain(others).take(count).collect()
     }
 
-    /// Returns `site`, followed by the sites of `among` that are nearest to it, `count` in all.
+    /// Returns `count` sites: first `site`, and then the sites of `among` that are nearest to it.
     fn nearest(&self, site: usize, among: &[usize], count: usize) -> Vec<usize> {
         let mut others: Vec<usize> = among
             .iter()

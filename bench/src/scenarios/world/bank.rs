@@ -37,7 +37,7 @@ pub(crate) struct ClusterSites {
 #[derive(Debug)]
 pub(crate) struct Region {
     pub(crate) name: String,
-    /// The number with which the cluster was founded. Its ledger and its accounts derive from it.
+    /// The cluster number at founding. The ids of the region's ledger and accounts derive from this number.
     pub(crate) cluster: u64,
     pub(crate) decides: bool,
     /// The site of each node. The first node is normally the leader.
@@ -47,12 +47,12 @@ pub(crate) struct Region {
     /// This cluster's map of regions, which lists the other clusters under the addresses of relays.
     map: Vec<MapEntry>,
     nodes: Mutex<Cluster>,
-    /// The object stores for the backups of a cluster that the run will erase, and of its restored
-    /// replacement. Other clusters have none.
+    /// The object stores for backups: one for this cluster and one for its restored replacement. The
+    /// list is empty unless the run will erase this cluster.
     pub(crate) stores: Vec<Store>,
-    /// A flag that is set when the original cluster is erased, to end the client sessions with it.
+    /// A flag that is set when the original cluster is erased, so that its client sessions end.
     pub(crate) is_gone: Arc<AtomicBool>,
-    /// The number of the cluster that is restored from this one's backup, and replaces it.
+    /// The number of the cluster that replaces this one after a restore from the backup.
     pub(crate) successor: OnceLock<u64>,
 }
 
@@ -104,7 +104,7 @@ impl Region {
         nodes.try_for_each(|node| self.nodes().signal(node, signal))
     }
 
-    /// Drains the leadership from all nodes but the first, and waits until that one leads.
+    /// Moves the leadership away from all nodes but the first, and waits until the first node leads.
     fn pin_leader(&self, stopped: &AtomicBool) -> Result<(), BenchError> {
         let nodes = self.nodes();
         let others = Vec::from_iter((1..nodes.count()).map(|node| nodes.id(node).to_string()));
@@ -143,7 +143,7 @@ pub(crate) const DECISIONS: &str = "decisions";
 const PIN_LIMIT: Duration = Duration::from_secs(60);
 /// The time that a node has to answer after its start.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// The time after which a customer tries another gateway, because its own may be at a paused site.
+/// The time after which a customer tries another gateway, because the current gateway may be at a paused site.
 const DARK_RESEND: Duration = Duration::from_secs(1);
 /// The flags that keep the logs of the many nodes small.
 pub(crate) const SEGMENT: [&str; 2] = ["--segment", "16MiB"];
@@ -287,8 +287,8 @@ impl Bank {
         self.maps.folder().join(region.map_file())
     }
 
-    /// Lists the account ids of a region: two for the debts with each other region, its customers'
-    /// and its suspense account.
+    /// Lists the account ids of a region. It has two accounts for the debts with each other region, the
+    /// customers' accounts, and a suspense account.
     pub(crate) fn accounts(&self, at: usize) -> Vec<u128> {
         let region = &self.regions[at];
         let others = self
@@ -339,8 +339,8 @@ impl Bank {
         self.regions.iter().map(text).collect()
     }
 
-    /// Returns the bytes sent so far between two clusters, or among the nodes of one if both are
-    /// the same.
+    /// Returns the bytes sent so far between two clusters. If `one` equals `other`, returns the bytes
+    /// sent among that cluster's nodes.
     pub(crate) fn carried(&self, one: usize, other: usize) -> u64 {
         match one == other {
             true => self.regions[one].nodes().links.bytes(),

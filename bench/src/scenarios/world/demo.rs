@@ -1,7 +1,7 @@
-//! A sample bank on temporary nodes, whose nodes can be killed and whose regions can be cut off.
+//! A sample bank that runs on temporary nodes. The user can kill its nodes and cut off its regions.
 //!
-//! The first node of each region starts last, after the sample accounts were created. The accounts
-//! therefore exist as soon as that node's HTTP API answers.
+//! The first node of each region opens its HTTP API only after the sample accounts were created. The
+//! accounts therefore exist as soon as that API answers.
 
 mod traffic;
 
@@ -25,7 +25,7 @@ const NODES: usize = 3;
 const COUNTRIES: [&str; 3] = ["de", "us", "jp"];
 /// The ledger of a bank with one region, which is the ISO 4217 code of the euro.
 const EURO: u32 = 978;
-/// The first node's usual ports for the API and the console. The other nodes have the next ones.
+/// The default ports of the first node's API and console. The other nodes use the following port numbers.
 const API_PORT: u16 = 8401;
 const CONSOLE_PORT: u16 = 9401;
 
@@ -33,17 +33,18 @@ const CONSOLE_PORT: u16 = 9401;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct DemoNode {
-    /// The name by which the user selects it: its id, after its region's name if there are several.
+    /// The name by which the user selects the node. It is the node's id, prefixed by the region's name
+    /// if there are several regions.
     pub name: String,
-    /// The index of its region.
+    /// The index of the node's region.
     pub region: usize,
-    /// Its address for Quorate's commands.
+    /// The address at which `quorate` commands reach the node.
     pub address: SocketAddr,
-    /// The address of its HTTP API.
+    /// The address of the node's HTTP API.
     pub api: SocketAddr,
-    /// The address of its console.
+    /// The address of the node's console.
     pub console: SocketAddr,
-    /// The city in which it stands, if the demo has several regions.
+    /// The city of the node, if the demo has several regions.
     pub city: Option<String>,
     flags: Vec<String>,
 }
@@ -73,8 +74,8 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Starts three nodes, or three regions of three nodes with `has_regions`. Another thread can
-    /// set `stopped` to end the start early.
+    /// Starts three nodes, or, if `has_regions` is true, three regions of three nodes each. Another
+    /// thread can set `stopped` to end the start early.
     pub fn start(
         has_regions: bool,
         io: Io,
@@ -133,8 +134,8 @@ impl Demo {
         let (firsts, others): (Vec<usize>, Vec<usize>) =
             (0..self.nodes.len()).partition(|at| at % NODES == 0);
         others.into_iter().try_for_each(|at| self.start_node(at))?;
-        // A cluster is founded only when all its nodes run, but the API of each first node must not answer before
-        // the accounts exist.
+        // Founding a cluster needs all its nodes. Each first node starts without its API here, because
+        // that API must not answer before the accounts exist.
         for region in &self.bank.regions {
             self.bank.start(region, 0, &["--admin=none".to_owned()])?;
         }
@@ -206,18 +207,18 @@ impl Demo {
     pub fn cut(&mut self, region: usize, is_cut: bool) {
         self.regions[region].is_cut = is_cut;
         self.bank.cut(region, false);
-        // The links to another region that is still cut off must stay as they are.
+        // Links to any other region that is still cut off must stay cut.
         let cut = (0..self.regions.len()).filter(|at| self.regions[*at].is_cut);
         cut.for_each(|at| self.bank.cut(at, true));
     }
 
-    /// Returns the counts of a region's local payments so far, and of those to other regions.
+    /// Returns two counts for a region: its local payments so far, and its payments to other regions.
     pub fn tallies(&self, region: usize) -> [Tally; 2] {
         self.traffic.tallies(region)
     }
 }
 
-/// Chooses the ports and the flags of a node. It gets its usual ports if they are free.
+/// Chooses the ports and the flags of a node. The node gets its default ports if they are free.
 fn node(
     bank: &Bank,
     atlas: &Atlas,

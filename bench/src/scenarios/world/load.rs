@@ -24,15 +24,15 @@ use std::time::Duration;
 const LOCAL_SESSIONS: u64 = 8;
 /// The number of sessions per region for payments to other regions, which take up to a second.
 const REMOTE_SESSIONS: u64 = 24;
-/// The largest number of payments in a request. Payments that are due at the same time share one.
+/// The largest number of payments in a request. Payments that are due at the same time share a request.
 const BATCH_MAX: usize = 2_000;
 /// The interval at which a waiting thread checks whether the run was stopped.
 const POLL: Duration = Duration::from_millis(50);
 /// The time that the nodes get to measure their round trips, and to choose a decision cluster for
 /// payments to each region.
 const SURVEY_NS: u64 = 6_000_000_000;
-/// The lowest id of the cross-region payments that are made before the load, to open connections
-/// and find the leaders.
+/// The lowest id of the warm-up payments between regions. They are made before the load, to open
+/// connections and find the leaders.
 const FIRST: u128 = 1 << 96;
 
 #[derive(Clone, Copy, Debug)]

@@ -18,11 +18,11 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The number of the restored cluster, which no founding cluster has.
+/// The number of the restored cluster. None of the original clusters has this number.
 const SUCCESSOR: u64 = 1_000;
 /// The id of the transfer that shows that the restored region takes local payments.
 const PROBE: u128 = 1 << 100;
-/// The timeout for the backup to cover everything before the start of the load.
+/// The time limit for the backup to include everything that happened before the load began.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The timings and results of a cluster's loss and recovery.
@@ -31,8 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Loss {
     /// The name of the cluster that was lost.
     pub region: String,
-    /// The seconds of lost writes: from the time to which the cluster was restored until its nodes were
-    /// dead.
+    /// The seconds of lost writes, which is the gap between the restored time and the death of the
+    /// cluster's nodes.
     pub lost_s: f64,
     /// The seconds from the start of the restore until the cluster served.
     pub serves_s: f64,
@@ -40,9 +40,9 @@ pub struct Loss {
     pub reconciled_s: f64,
     /// The number of open payments that the reconciliation posted.
     pub posted: usize,
-    /// The number of open payments that it voided.
+    /// The number of open payments that the reconciliation voided.
     pub voided: usize,
-    /// The number of payments that it booked to suspense accounts.
+    /// The number of payments that the reconciliation booked to suspense accounts.
     pub in_suspense: usize,
     /// The index of the cluster.
     #[serde(skip)]
@@ -68,7 +68,7 @@ pub struct LossReport {
 }
 
 impl Loss {
-    /// Kills and erases a cluster, as soon as its backup has all that happened before `begin`.
+    /// Waits until a cluster's backup includes everything before `begin`, and then kills and erases the cluster.
     pub(crate) fn strike(
         bank: &Bank,
         at: usize,

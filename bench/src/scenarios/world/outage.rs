@@ -12,7 +12,7 @@ const IN_TIME_NS: u64 = 1_000_000_000;
 pub(crate) enum Failure {
     /// All links of the region with this index are cut.
     Cut(usize),
-    /// The nodes that the cluster with this index has at this site stop answering.
+    /// The nodes of one cluster at one site stop answering. The fields are the indexes of the cluster and the site.
     Dark(usize, usize),
     /// A majority of the decision cluster is killed.
     Deciders,

@@ -225,8 +225,8 @@ impl Page {
         } else {
             (0.2, 2)
         };
-        // A short link that has a label bends as far as a long one, so that its label does not
-        // cover the regions' names.
+        // A short link with a label is drawn with the curvature of a long link, so that the label does
+        // not cover the regions' names.
         let span = (x2 - x1)
             .abs()
             .max(if stroke == DECIDES { 0.0 } else { 300.0 });

@@ -1,4 +1,5 @@
-//! Runs the world benchmark with the placement of a plan, and compares the plan's predictions with it.
+//! Runs the world benchmark with the nodes where a placement plan puts them, and compares the measured
+//! latencies with the plan's predictions.
 
 use std::fmt;
 use std::path::Path;
@@ -12,7 +13,7 @@ use crate::scenarios::world::bank::ClusterSites;
 use crate::scenarios::world::page::WorldReport;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// A prediction holds if the median differs from it by at most this share, or by at most `NEAR_MS`.
+/// A prediction holds if the measured median differs from it by at most this fraction, or by at most `NEAR_MS`.
 const NEAR_SHARE: f64 = 0.1;
 const NEAR_MS: f64 = 20.0;
 
@@ -51,7 +52,7 @@ fn unfit(path: &Path, cause: impl fmt::Display) -> BenchError {
     }
 }
 
-/// Reads a plan, and returns it with its clusters, the regions first.
+/// Reads a plan, and returns it together with its clusters. The regions come before any decision cluster.
 pub(super) fn read(path: &Path, atlas: &Atlas) -> Result<(Plan, Vec<ClusterSites>), BenchError> {
     let text =
         engine::config::text::read(path, FILE_BYTES_MAX).map_err(|error| unfit(path, error))?;

@@ -1,6 +1,6 @@
 //! The one thread that moves the bytes of all relays of this process.
 //!
-//! A bank of twenty regions has thousands of connections, which is too many for threads of their own.
+//! A bank of twenty regions has thousands of connections, which is too many for one thread per connection.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
@@ -113,8 +113,8 @@ struct Connection {
     sides: [Side; 2],
 }
 
-/// A socket, and the chunks that were read from it with the times at which they are due. An empty
-/// chunk stands for the end of the stream.
+/// A socket, and the chunks that were read from it. Each chunk has the time at which it must be
+/// forwarded. An empty chunk stands for the end of the stream.
 struct Side {
     socket: TcpStream,
     /// True from the socket's last event until a read finds nothing.
@@ -208,8 +208,8 @@ impl Pump {
         }
     }
 
-    /// Accepts the waiting connections of a listener. One that cannot be forwarded is dropped, and
-    /// its client will reconnect.
+    /// Accepts the waiting connections of a listener. A connection that cannot be forwarded is dropped,
+    /// and its client will reconnect.
     fn accept(&mut self, number: usize) {
         while let Some(listener) = self.listeners.get(&number)
             && let Ok((client, _)) = listener.socket.accept()

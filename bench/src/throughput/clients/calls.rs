@@ -24,7 +24,7 @@ pub(super) trait Calls: Send {
     /// Looks accounts up, and returns the ids of those that were found.
     fn balances(&mut self, ids: &[u128]) -> Result<Vec<u128>, BenchError>;
 
-    /// Returns the debit and the credit account of each of an account's latest transfers.
+    /// Reads an account's latest transfers, and returns the debit account and the credit account of each.
     fn statement(&mut self, account: u128, lines: u32) -> Result<Vec<[u128; 2]>, BenchError>;
 }
 
@@ -54,7 +54,7 @@ impl Calls for &Session {
 pub(super) struct Attaching<'a> {
     session: &'a Session,
     bytes: usize,
-    /// Random bytes for each position in a request.
+    /// The random attachment for the transfer at each position of a request.
     details: Vec<Details>,
 }
 
@@ -128,7 +128,7 @@ impl HttpSession {
         })
     }
 
-    /// Makes a JSON list the body of the next request.
+    /// Writes `elements` as a JSON list into the body of the next request.
     fn list<T>(&mut self, elements: &[T], write: impl Fn(&mut Vec<u8>, &T) -> io::Result<()>) {
         self.body.clear();
         for (index, element) in elements.iter().enumerate() {

@@ -1,6 +1,7 @@
 //! The accounts and the requests of the workloads `plain` and `bank`.
 //!
-//! A session's requests depend only on the seed and on their numbers, so the verification makes them again.
+//! A session's requests depend only on the seed and on their numbers, so the verification can
+//! regenerate them.
 
 use std::collections::VecDeque;
 
@@ -13,17 +14,17 @@ use crate::basics::options::Options;
 use crate::generator::choice::Choice;
 use crate::generator::workload::mix;
 
-/// The `user_data_64` by which the benchmark knows its own accounts.
+/// The `user_data_64` by which the benchmark recognises its own accounts.
 pub(crate) const ACCOUNT_TAG: u64 = u64::from_be_bytes(*b"q-bench!");
-/// The numbers of transfers per balance read, and per statement read, in the workload `bank`.
+/// The `bank` workload reads a balance once per this many transfers. The next constant is the same for statements.
 pub(crate) const TRANSFERS_PER_BALANCE: u64 = 4;
 pub(crate) const TRANSFERS_PER_STATEMENT: u64 = 1_000;
-/// The skew of a bank's accounts, unless `--zipf` gives another.
+/// The Zipf exponent with which the `bank` workload chooses accounts, unless `--zipf` gives another.
 const ZIPF: f64 = 0.99;
 /// The opening balance of a bank's accounts, which no run uses up.
 const FUNDS: u128 = 1 << 40;
 
-/// The amount of a payment that is to be refused, which no account can afford.
+/// The amount of a payment that is meant to be refused. No account can afford it.
 const TOO_MUCH: u128 = 1 << 60;
 
 /// The `code` of each kind of transfer.
@@ -43,7 +44,7 @@ enum Own {
 
 /// The workload of one run.
 pub(crate) struct Mix {
-    /// The upper half of the run's ids, which begins with its start time.
+    /// The upper half of the run's ids, which begins with the run's start time.
     pub(crate) run: u64,
     pub(crate) is_bank: bool,
     has_random_ids: bool,
@@ -138,7 +139,8 @@ impl Mix {
             })
     }
 
-    /// Returns the id of a transfer. It is above those of the deposits, and rises with the request's number.
+    /// Returns the id of a transfer. The ids are higher than those of the deposits, and increase with
+    /// the request's number.
     fn transfer_id(&self, request: u64, position: usize) -> u128 {
         let (mut high, mut low) = (self.run, 1 << 63 | request << 16 | position as u64);
         if self.has_random_ids {
@@ -158,9 +160,9 @@ pub(crate) fn is_overdraft(transfer: &Transfer) -> bool {
 pub(crate) struct Stream<'a> {
     pub(crate) mix: &'a Mix,
     ledger: u32,
-    /// The state of the random numbers for writes, and that for reads.
+    /// The states of two random generators, one for writes and one for reads.
     random: [u64; 2],
-    /// The number of transfers so far, and the number that there would be if every batch had been full.
+    /// The number of transfers generated so far. `due` is what that number would be if every batch were exactly full.
     pub(crate) made: u64,
     due: u64,
     /// The pending transfers of earlier requests that have not been posted yet.
@@ -211,8 +213,8 @@ impl<'a> Stream<'a> {
         );
     }
 
-    /// In `refusing` of 100 requests, makes one plain payment overdraw its account. All other transfers
-    /// are the same whatever the value of `refusing`.
+    /// Makes one plain payment overdraw its account, in `refusing` percent of the requests. The other
+    /// transfers do not depend on `refusing`.
     fn overdraw(&self, request: u64, transfers: &mut [Transfer]) {
         let bits = mix(self.random[0] ^ mix(request));
         if bits % 100 >= self.mix.refusing || transfers.is_empty() {

@@ -14,9 +14,9 @@ use crate::driver::session::{check_statuses, failed};
 use crate::generator::task::{Done, Signals};
 use crate::measurement::tally::{Departure, Tally, Timeline};
 
-/// The number of an account's latest transfers that a statement has.
+/// The number of transfers in a statement, which lists an account's latest transfers.
 const STATEMENT_LINES: u32 = 20;
-/// A scheduled request is dropped if no session is free for it until this long after the load's end.
+/// A scheduled request is dropped if it still has no free session this long after the load has ended.
 const GRACE_NS: u64 = 1_000_000_000;
 
 /// The status with which the ledger must refuse an overdraft.
@@ -78,8 +78,8 @@ impl Sender<'_> {
         })
     }
 
-    /// Sends a request, and returns the number of its transfers that were created. That must be all
-    /// but the overdrafts.
+    /// Sends a request, and returns the number of its transfers that were created. All transfers except
+    /// the deliberate overdrafts must be created.
     fn create(&mut self, transfers: &[Transfer]) -> Result<u64, BenchError> {
         let statuses = self.calls.create(transfers)?;
         if statuses.len() != transfers.len() {
@@ -94,8 +94,8 @@ impl Sender<'_> {
         Ok(others.count() as u64)
     }
 
-    /// Makes the reads of balances and statements that have become due since the session's count of
-    /// transfers was `before`.
+    /// Reads the balances and statements that the last request has made due. `before` is the session's
+    /// count of transfers before that request.
     fn read(&mut self, before: u64, tally: &mut Tally) -> Result<(), BenchError> {
         let made = self.stream.made;
         let due = |every| before / every..made / every;

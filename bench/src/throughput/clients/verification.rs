@@ -25,8 +25,8 @@ fn go_on(is_cancelled: bool, during: Phase) -> Result<(), BenchError> {
     }
 }
 
-/// Creates and funds the accounts. It writes nothing if one of the ledgers has an account that no
-/// benchmark created.
+/// Creates and funds the accounts. To protect real data, it writes nothing if one of the ledgers has an
+/// account that a benchmark did not create.
 pub(super) fn open(
     session: &Session,
     mix: &Mix,

@@ -37,7 +37,7 @@ pub struct Tally {
     pub refused: u64,
 }
 
-/// The payers of all regions. Dropping it stops them.
+/// The payers of all regions. Dropping this value stops the payers.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     /// The client and the ledger of each region.
@@ -81,7 +81,7 @@ impl Traffic {
         Ok(())
     }
 
-    /// Starts the payments within each region, and those to the other regions in turn.
+    /// Starts the local payments of each region, and its remote payments, which go to the other regions in turn.
     pub(super) fn begin(&mut self, bank: &Bank) -> Result<(), BenchError> {
         for (at, (client, ledger)) in std::mem::take(&mut self.clients).into_iter().enumerate() {
             let (region, first_id) = (&bank.regions[at], (2 + 2 * at as u128) * FIRST_ID);
