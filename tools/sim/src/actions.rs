@@ -1,8 +1,8 @@
 //! The actions of an operator on single nodes, which the simulator draws at random along with the
 //! faults.
 //!
-//! A world has actions if it has the trait `actions`. Each action is allowed in the runs that allow
-//! the kind of fault that it resembles most.
+//! Actions occur only in worlds with the trait `actions`. Each action is tied to the most similar kind
+//! of fault, and can occur only in runs that allow that kind.
 
 pub(crate) mod cores;
 mod repairs;
@@ -28,9 +28,9 @@ const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// The time between two steps of the actions in progress.
 pub(crate) const STEP_NS: u64 = 50 * MILLISECOND;
-/// The share of the drawn faults that are replaced by an action, in permille.
+/// The probability that an action replaces a fault that was drawn, in permille.
 const ODDS: u64 = 300;
-/// The time for which disks hang. It exceeds the time within which a stall must be reported.
+/// The time for which disks hang. It is longer than the deadline for reporting a stall.
 const HANG_NS: u64 = 12 * SECOND;
 /// The time for which clients are idle after a founding node has started late.
 const IDLE_NS: u64 = 6 * SECOND;
@@ -40,23 +40,22 @@ const IDLE_NS: u64 = 6 * SECOND;
 pub enum Action {
     /// Some nodes of a cluster are stopped, and their folders are moved to other disks.
     MoveFolders,
-    /// All nodes of a cluster but one get new disks, and the loss is accepted on any one node.
+    /// All nodes of a cluster but one get empty disks. The operator then accepts the data loss on a random node.
     AcceptLoss,
     /// A copy of a node's folder is started on another machine, and runs for a while.
     StartTwice,
     /// A node is started once with too few file descriptors, memory mappings or permissions.
     StartShort,
-    /// All nodes of a cluster die, and each finds a different chapter (an immutable state file) of one
-    /// group damaged.
+    /// All nodes of a cluster die. On each node, a different chapter (an immutable state file) of the
+    /// same group is damaged.
     BadChapters,
     /// The disks of all nodes of a cluster are replaced in turn.
     ReplaceDisks,
-    /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
+    /// The disks of all nodes of a cluster hang for so long that the nodes must report the stall.
     HangDisks,
-    /// A copy of a stopped node's folder runs instead of it for a while, and then the original
-    /// returns.
+    /// A node is stopped and runs for a while on a copy of its folder. It then returns to the original folder.
     StandIn,
-    /// A node is stopped, and a node of another cluster with the same number takes its address.
+    /// A node is stopped, and its address is taken by a node of a different cluster that has the same cluster number.
     TakeAddress,
 }
 
@@ -80,7 +79,7 @@ impl Action {
         self.row().0
     }
 
-    /// Returns the kind of fault that a run must allow to have this action.
+    /// Returns the kind of fault that this action is tied to. The action occurs only in runs that allow that kind.
     #[must_use]
     pub const fn comes_with(self) -> Kind {
         self.row().1
@@ -106,7 +105,7 @@ impl Action {
 pub(crate) struct Flags {
     pub(crate) is_disk_lost: bool,
     accepts_loss: bool,
-    /// The resource that runs out, and the number of files that can be opened before it does.
+    /// The resource that runs out, and how many files the node can open before that happens.
     shortage: Option<(Shortage, u64)>,
     /// The number of cores, if the operator has set one.
     cores: Option<u16>,
@@ -124,14 +123,14 @@ impl Flags {
 /// The actions in progress. There is one per world.
 #[derive(Default)]
 pub(crate) struct Actions {
-    /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
+    /// The repairs in progress, by cluster. No other damage is injected into a cluster until its repair has ended.
     repairs: BTreeMap<usize, Repair>,
-    /// The time until which a repair may have delayed log entries. The check of their timestamps tolerates that
-    /// delay.
+    /// The time until which a repair may have delayed log entries. The check of the entries' timestamps
+    /// tolerates that delay.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
-    /// The time by which leaders must have noticed that a node runs on its original folder again,
-    /// after it ran on a copy.
+    /// The deadline for leaders to notice that a node has switched from a copy of its folder back to
+    /// the original.
     noticed_by: u64,
     /// The nodes that have gone back from a copy to their original folder, and may not know yet
     /// that they lack entries. Each counts as damaged until the given time.
@@ -208,7 +207,7 @@ impl World {
         self.judge_health()
     }
 
-    /// Starts a node's process. Returns false if a full disk or a shortage keeps it from starting.
+    /// Starts a node's process. Returns false if a full disk or a lack of resources keeps it from starting.
     pub(crate) fn launch(&mut self, number: usize, incarnation: u64) -> Result<bool, Broken> {
         self.actions
             .health

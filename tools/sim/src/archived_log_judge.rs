@@ -1,4 +1,4 @@
-//! Checks that the old entries which a node returns to a client equal the committed ones.
+//! Checks the old log entries that a node returns to a client. They must equal the committed entries.
 //!
 //! - Entries come in order, without repetition or omission, and each answer's cursor points to
 //!   where the answer ended.

@@ -17,8 +17,8 @@ use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 const MILLISECOND: f64 = 1e6;
 /// The number of nodes in each cluster on a map of sites.
 pub(crate) const CLUSTER_NODES: usize = 5;
-/// The number of global clusters, which are spread over all sites and follow the regional ones. A
-/// map has them only if it has at least as many regions as a cluster has nodes.
+/// The number of global clusters. They are spread over all sites, and are numbered after the regional
+/// clusters. A map has global clusters only if it has at least `CLUSTER_NODES` regions.
 pub(crate) const GLOBAL_CLUSTERS: usize = 3;
 
 /// The reason why a topology cannot be built.

@@ -31,7 +31,7 @@ use crate::verdict::Scope;
 const ACCOUNTS: u64 = 12;
 /// The maximum length of each list of past requests or transfers that a client keeps for a group.
 const REMEMBERED: usize = 64;
-/// The most ids in a lookup that a replica executes in several slices.
+/// The largest number of ids in a long lookup, which a replica executes in several slices.
 const LONG_LOOKUP_IDS: u64 = 200;
 
 /// The generator of `bank` requests. There is one per client.
@@ -178,7 +178,7 @@ impl BankWorkload {
         written[self.chance.place(written.len())].clone()
     }
 
-    /// Returns a uniformly random index of the group's log, which may have been truncated since.
+    /// Returns a uniformly random index of the group's log. The entry at that index may have been truncated already.
     fn old_index(&mut self, group: u64) -> u64 {
         let newest = self.groups_known.entry(group).or_default().newest;
         1 + self.chance.below(newest.max(1))
@@ -198,8 +198,7 @@ impl BankWorkload {
         Bytes::copy_from_slice(change.as_bytes())
     }
 
-    /// Returns a group's ledger. A ledger belongs to the group with its number modulo the number of
-    /// groups.
+    /// Returns a group's ledger. A ledger's group is the ledger's number modulo the number of groups.
     fn ledger(&self, group: u64) -> U32 {
         U32::new((self.groups + group) as u32)
     }

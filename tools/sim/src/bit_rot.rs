@@ -1,11 +1,13 @@
-//! Flips bits in chapters (immutable files of state) and in what is read from the archive, and checks
-//! that the nodes repair the files.
+//! Flips bits in chapters (immutable files of state) and in data that is read from a node's archive of
+//! files. Checks that the nodes repair the files.
 //!
-//! - Runs that allow the fault `quiet-corruption` have these faults, because their nodes scrub.
+//! - These faults occur only in runs that allow `quiet-corruption`, because the nodes
+//!   of those runs scrub their disks.
 //! - A node counts as damaged until its flipped chapters are replaced or gone.
-//! - A flipped bit in a read leaves the file intact. It may strike a node's next start.
+//! - A flipped bit in a read leaves the file intact. The affected read may be one that the node makes
+//!   at its next start.
 //!
-//! Whether a flipped bit has changed an answer is decided by the other checks.
+//! The other checkers detect whether a flipped bit has changed an answer.
 
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::{FileId, chapter_name};
@@ -21,8 +23,8 @@ use crate::world::World;
 const MILLISECOND: u64 = 1_000_000;
 /// The odds of a fault at each periodic check, in permille.
 const ODDS: u64 = 300;
-/// The time after a run within which every chapter must be repaired. A repair from a peer that lacks
-/// the chapter ends by a timeout.
+/// The time after a run within which every chapter must be repaired. It is long because a request to a
+/// peer that lacks the chapter must first time out.
 const REPAIRED_NS: u64 = 90_000 * MILLISECOND;
 
 /// A chapter in which bits were flipped.
@@ -39,7 +41,7 @@ fn file_id(store: &MemoryStore, name: Name) -> Option<FileId> {
     file
 }
 
-/// Returns a chapter that one of the node's replicas lists, and whose file has other bytes.
+/// Returns a chapter that one of the node's replicas uses and whose file is corrupt.
 fn damaged_chapter(node: &Node) -> Option<Name> {
     let listed = node.replicas().flat_map(|replica| {
         let named = |(number, file)| (chapter_name(replica.group.0, number), file);
@@ -106,7 +108,7 @@ impl World {
         self.rotten_chapters.iter().any(|one| one.node == node)
     }
 
-    /// Waits until the file of every listed chapter is intact.
+    /// Waits until every chapter that a replica uses has an intact file.
     pub(crate) fn judge_chapters(&mut self) -> Result<(), Broken> {
         let until = self.now + REPAIRED_NS;
         let is_struck = self.faults.contains_key("chapter-damaged");

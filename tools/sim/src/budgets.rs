@@ -1,11 +1,10 @@
 //! Checks that every process stays within its memory budget.
 //!
-//! The budget has a fixed amount for each core and group, and a share for each byte of committed
-//! commands.
+//! The budget has a fixed amount for each core and group, plus an allowance for each byte of committed commands.
 //!
 //! - A ledger's state may grow only in proportion to the commands of its group.
-//! - Each state machine is also checked by itself, so that the unused budget of others hides no
-//!   excess.
+//! - Each state machine is also checked by itself, so that the unused budget of other groups cannot
+//!   hide its excess.
 
 use crate::chronicle::Watched;
 use crate::machine::Workload;

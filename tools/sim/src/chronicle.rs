@@ -51,8 +51,8 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// Returns whether these are the bytes of the payload from the position `from` on. In a change of attachments, a
-    /// redaction may have zeroed some.
+    /// Returns whether `bytes` match the payload from the position `from` on. If the command changes
+    /// attachments, zero bytes match too, because a redaction may have erased them.
     pub(crate) fn has_bytes(&self, from: usize, bytes: &[u8]) -> bool {
         let is_redacted = |own: &[u8]| {
             let mut pairs = own.iter().zip(bytes);
@@ -66,7 +66,7 @@ impl Applied {
 #[derive(Debug, Default)]
 struct Inner {
     groups: BTreeMap<Scope, BTreeMap<u64, Applied>>,
-    /// The ledgers after each entry, in worlds with backups.
+    /// The state of each group's ledger after each entry. It is recorded only in worlds with backups.
     books: BTreeMap<Scope, BTreeMap<u64, Books>>,
     /// A reference ledger for each group, in worlds where replicas move old history out of memory.
     twins: BTreeMap<Scope, twin::Twin>,

@@ -86,7 +86,8 @@ pub struct Client {
     pub(crate) granted: Option<Demand>,
     /// The new cluster number, if the client's cluster was restored from its backup.
     pub(crate) successor: Option<u64>,
-    /// For each cluster number, the random founding id of the cluster that the client has met under it.
+    /// The founding id that the client has seen for each cluster number. A cluster chooses this id at
+    /// random when it is founded.
     foundings: BTreeMap<u64, ExpectedFounding>,
     current: Option<Current>,
     next_at: u64,
@@ -303,9 +304,9 @@ impl Client {
             if !is_sent {
                 self.cores.learn(machine, core, None);
             }
-            // The connection is sometimes kept after a timeout, to test late answers. One that
-            // never finished opening is always closed. It may be dead, and the simulated network
-            // would reveal that only on a write.
+            // The connection is sometimes kept after a timeout, to test late answers. A connection that
+            // never finished opening is always closed. It may be dead, and the simulated network would
+            // reveal that only on a write.
             if (self.chance.permille(600) || !is_sent)
                 && let Some(wire) = self.wires.remove(&(scope.cluster, node, core))
             {

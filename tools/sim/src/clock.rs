@@ -16,7 +16,7 @@ const MILLION: u64 = 1_000_000;
 pub struct NodeClock {
     /// The reading of the monotonic clock at the start of the run.
     pub start_ns: u64,
-    /// The rate at which the monotonic clock gains on simulated time, in parts per million.
+    /// The drift of the monotonic clock: how much faster than simulated time it runs, in parts per million.
     pub fast_ppm: u64,
     /// The offset of the wall clock from the true time.
     pub wall_ahead_ns: i64,
@@ -73,8 +73,8 @@ impl NodeClock {
     }
 }
 
-/// Caches the last conversion of a node's time to simulated time: most turns of a core wait for the
-/// same heartbeat as the one before.
+/// Caches the last conversion of a node's time to simulated time. Consecutive turns of a core usually
+/// wait for the same heartbeat, and so convert the same time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lookup {
     start_ns: u64,

@@ -16,8 +16,8 @@ use crate::traits::Trait;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The number of recently requested configurations of a group that may still be in force on some
-/// replica.
+/// The number of recently requested configurations that are remembered per group, because some replica
+/// may still use them.
 const REMEMBERED: usize = 6;
 
 impl World {
@@ -54,7 +54,7 @@ impl World {
         }
         let mut damaged = self.damaged_of(scope.cluster);
         if self.plan.has(Trait::Regions) && self.scattered.contains(&scope.cluster) {
-            // A restored node that is down or has just started may still find that it has lost its votes.
+            // A restored node that is down or has just started may later discover that it has lost its votes.
             let unconfirmed = members.iter().filter(|member| !self.is_whole(**member));
             damaged.extend(unconfirmed.map(|member| self.nodes[*member].id));
             damaged.sort_unstable();
@@ -101,7 +101,7 @@ impl World {
         })
     }
 
-    /// Records a requested configuration, so that later disk faults leave it a quorum.
+    /// Records a requested configuration, so that later disk faults are limited to what that configuration tolerates.
     pub(crate) fn grant(&mut self, scope: Scope, next: Membership) {
         let granted = self.granted.entry(scope).or_default();
         granted.push_back(next);
@@ -110,7 +110,8 @@ impl World {
         }
     }
 
-    /// Returns random election and commit quorum sizes that intersect for these voters.
+    /// Returns random sizes for the election quorum and the commit quorum, such that every election quorum
+    /// intersects every commit quorum.
     pub(crate) fn quorum(&mut self, membership: &Membership) -> Option<Quorum> {
         let voters = membership.quorum().voters();
         let election = voters / 2 + 1 + self.random.place(voters - voters / 2);

@@ -2,7 +2,7 @@
 
 use crate::node::WorldShard;
 
-/// The counters of a core that reveal rare events.
+/// A core's counters that reveal rare events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counted {
     /// The number of reads from the log.
@@ -25,7 +25,7 @@ pub struct Counted {
     pub transfers: u64,
     /// The number of sealed segments that were written.
     pub sealed: u64,
-    /// The number of sealed segments that replaced other ones.
+    /// The number of sealed segments that replaced earlier sealed segments.
     pub sealed_anew: u64,
     /// The number of applied upload receipts, the log entries that record what the object store has.
     pub receipts: u64,

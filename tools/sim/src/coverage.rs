@@ -61,7 +61,7 @@ named_enum! {
     Repeated "repeated",
     /// A part of a log was sealed.
     Sealed "sealed",
-    /// A sealed segment replaced other ones.
+    /// A sealed segment replaced earlier sealed segments.
     SealedAnew "sealed-anew",
     /// A receipt in the log confirmed that a file is in the object store.
     Stored "stored",
@@ -144,8 +144,8 @@ impl Coverage {
     }
 }
 
-/// Notes that something rare happened: `sometimes!(coverage, Point, now)`, or with a condition in
-/// front of `=>`.
+/// Records that a coverage point was reached. The form is `sometimes!(coverage, Point, now)`,
+/// optionally preceded by a condition and `=>`.
 macro_rules! sometimes {
     ($coverage:expr, $point:ident, $now:expr) => {
         $coverage.reached($crate::coverage::Point::$point, $now)

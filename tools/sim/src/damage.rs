@@ -2,12 +2,13 @@
 //!
 //! - Durable data is damaged only if a later write follows it. Corruption in the very last block looks
 //!   like an incomplete write, and is not injected.
-//! - The undamaged members of a group always form every quorum and hold a good copy of everything,
-//!   so every failure is a bug. A node whose sectors are readable again counts as damaged until all
-//!   its replicas report that they are complete. A node whose log keeps the damage counts
+//! - The undamaged members of a group always form every quorum and hold a good copy of everything, so
+//!   every failure is a bug. After a temporary fault, a node counts as damaged until all its replicas
+//!   report that they are complete. If the damage stays in the log, the node counts as damaged
 //!   permanently, because every start finds the damage again.
 //! - The machine of a damaged disk loses power, so that the next start finds the damage. Silent
-//!   corruption is left for the scrubber, and counts until it is repaired.
+//!   corruption is the exception. The node keeps running, and counts as damaged until the scrubber has
+//!   repaired the data.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) type Disk = (BTreeMap<u32, Vec<u8>>, Vec<u8>, MemoryStore);
 pub(crate) struct FolderCopy {
     disks: Vec<Disk>,
     founding: FoundingRecord,
-    /// A rollback brings back the corruption in the copy, even if it was repaired meanwhile.
+    /// The silent corruption in the copy. A rollback brings it back, even if the node has repaired it meanwhile.
     rotting: Vec<SilentCorruption>,
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct SilentCorruption {
     core: usize,
     slot: u32,
     byte: u64,
-    /// The value of the byte after the flip. Any other value means that it was overwritten.
+    /// The value of the byte after the flip. If the disk has any other value there, the byte was overwritten.
     value: Option<u8>,
 }
 
@@ -53,7 +54,7 @@ fn byte_of(disk: &MemoryDisk, slot: u32, byte: u64) -> Option<u8> {
     value
 }
 
-/// The number of attempts to find a write on the disk that may be damaged.
+/// The number of attempts to find a write on the disk that is eligible for damage.
 const TRIES: usize = 8;
 
 impl World {
@@ -194,7 +195,7 @@ impl World {
             *self.faults.entry(Kind::OldImage.name()).or_default() += 1;
             self.give(node, copy.disks);
             self.rotting.extend(copy.rotting);
-            // A node that has lost its disks since the copy gets its founding id back with its data.
+            // If the node has lost its disks since the copy was made, the rollback also restores its founding id.
             if self.nodes[node].founding.id() == 0 {
                 self.nodes[node].set_founding(copy.founding);
             }
@@ -225,7 +226,7 @@ impl World {
         self.strike(node, Ending::Killed);
         match self.random.place(3) {
             0 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(0)),
-            // This is how the file device presents a file that is too short.
+            // This imitates a truncated file, whose missing end the file device reports as unreadable.
             1 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(UNREADABLE)),
             _ => disk.remove(slot),
         }
@@ -263,7 +264,7 @@ impl World {
         self.end(node, ending, "was killed");
     }
 
-    /// Counts the node as damaged, and lets the checkers accept that it lacks data at its next start.
+    /// Counts the node as damaged, and tells the checkers to tolerate missing data at the node's next start.
     pub(crate) fn expect_data_loss(&mut self, node: usize) {
         self.suspects.insert(node);
         self.judges.excuse(node);
@@ -285,7 +286,7 @@ impl World {
         self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
         let (form, core) = (self.random.place(3), self.random.place(disks.len()));
-        // A copy from before the node's number of cores changed can only replace all disks at once.
+        // A copy that was made with a different number of cores can only replace all disks at once.
         let form = if disks.len() == self.nodes[node].disks.len() {
             form
         } else {
@@ -309,7 +310,7 @@ impl World {
         }
     }
 
-    /// Stops counting the nodes that have recovered as damaged.
+    /// Removes the nodes that have recovered from the set of damaged nodes.
     pub(crate) fn clear_suspects(&mut self) {
         for node in self.suspects.clone() {
             // Every restart detects the same hole in the log again, until a snapshot covers it.
@@ -364,8 +365,10 @@ impl World {
             .chain(self.rosters.goals(cluster))
     }
 
-    /// Returns whether other running nodes or the object store have all truncated entries. A node
-    /// with a new disk does not count as a copy until it has fetched the archived log.
+    /// Returns whether every entry that was truncated from the log is still on another running node or
+    /// in the object store.
+    ///
+    /// A node with a new disk does not count as a copy until it has fetched the archived log.
     fn keeps_the_past_without(&self, node: usize) -> bool {
         if self.plan.history.is_none() {
             return true;
@@ -376,7 +379,7 @@ impl World {
     }
 
     /// Returns the nodes of a cluster that may have lost data, or that recover as if they had. A
-    /// restored node does the latter if it crashes before it has recorded that its copy is current.
+    /// restored node behaves like that if it crashes before it has recorded that its data is current.
     pub(crate) fn damaged_of(&self, cluster: usize) -> Vec<NodeId> {
         let has_lost_votes = |node: &Node| {
             node.replicas()

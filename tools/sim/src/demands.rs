@@ -1,5 +1,5 @@
-//! Checks requests with a consistency option: a read is never staler than requested, and a write
-//! has the requested copies when it is answered.
+//! Checks requests with a consistency option: a read is never staler than requested, and a write has
+//! the requested number of copies when it is answered.
 //!
 //! Quorum reads must be linearizable, so the linearizability check covers them.
 

@@ -2,8 +2,9 @@
 //!
 //! - Some seed must catch each planted bug, and the same run must pass without the bug. No seed may
 //!   report a harmless variation.
-//! - Every candidate names a world in which it is likely to show, and a seed that has caught it. Any
-//!   change of the code may shift the random draws of that seed, so further seeds are searched.
+//! - Each bug or variation is a *candidate*. It names a world that is likely to expose it, and a seed
+//!   that has caught it before. Any change of the code may shift the random draws of that seed, so
+//!   further seeds are searched.
 
 use crate::chronicle::Flaw;
 use crate::mutants::{GROUPS, MIXED, SMALL, STORM};
@@ -12,7 +13,7 @@ use crate::run;
 use crate::setup::Setup;
 use crate::verdict::Broken;
 
-/// The most seeds that a harmless variation must pass.
+/// The largest number of seeds that are run for a harmless variation.
 const HARMLESS_SEEDS_MAX: u64 = 20;
 
 /// A bug, or a harmless variation, that the exam plants.
@@ -20,9 +21,9 @@ const HARMLESS_SEEDS_MAX: u64 = 20;
 pub struct Candidate {
     /// The name, which describes the behaviour.
     pub name: &'static str,
-    /// The settings that plant it.
+    /// The settings that plant the candidate.
     pub planted: Planted,
-    /// The flags of the world in which it is likely to show.
+    /// The flags of the world that is likely to expose the candidate.
     pub flags: &'static [&'static str],
     /// The seed that is tried first.
     pub seed: u64,

@@ -1,4 +1,4 @@
-//! The kinds of fault, the choice of kinds for a run, and the actions that end a fault.
+//! The kinds of fault, how a run chooses among them, and the actions that end a fault.
 //!
 //! - Only faults that Quorate must survive are injected, so every failing run is a bug.
 //! - The simulator uses swarm testing: the seed decides which kinds are enabled and how often they
@@ -71,8 +71,7 @@ named_enum! {
     OneWay "one-way",
     /// Two nodes are disconnected from each other; all others reach both.
     Bridge "bridge",
-    /// All messages from one node to its peers are blocked, while it still receives from some of
-    /// them.
+    /// All messages from one node to its peers are blocked, while the node still receives messages from some peers.
     Mute "mute",
     /// A link is cut and restored repeatedly.
     Flap "flap",
@@ -84,7 +83,7 @@ named_enum! {
     Narrow "narrow",
     /// One end of a stream is gone, and the other does not notice.
     HalfOpen "half-open",
-    /// Connections are reset, frames torn in the middle.
+    /// Connections are reset, possibly in the middle of a frame.
     Reset "reset",
     /// Bits are flipped in transit, and TCP's checksum does not detect it.
     Flip "flip",
@@ -129,7 +128,7 @@ named_enum! {
     /// Answers of the object store are lost, including those of conditional writes. The operation
     /// may or may not have been executed.
     StoreMute "store-mute",
-    /// A node under a new id joins all groups of its cluster.
+    /// A node with a new id joins all groups of its cluster.
     AddNode "add-node",
     /// A node leaves all groups of its cluster permanently. Its machine stops, and restarts with
     /// its old disk.
@@ -137,11 +136,10 @@ named_enum! {
     /// A node with a new id replaces another one in all groups, by one joint-consensus change in
     /// each.
     ReplaceNode "replace-node",
-    /// A group moves to other nodes of its cluster, as far as there are nodes that were never
-    /// removed from it.
+    /// A group moves to other nodes of its cluster. Only nodes that were never removed from the group can take it.
     MoveGroup "move-group",
-    /// All nodes of a cluster that writes an old format level are stopped, and start with the current
-    /// one. Only the world `rise` has such a cluster.
+    /// All nodes of a cluster that writes an old format level are stopped, and restart with the current
+    /// level. Only the world `rise` has such a cluster.
     Upgrade "upgrade",
     /// The end of a log is zeroed, truncated or deleted while its node is down.
     ErasedEnd "erased-end",
@@ -230,11 +228,11 @@ pub(crate) enum Undo {
     Store(usize, Kind),
 }
 
-/// The share of runs that enable silent corruption if it is allowed, in permille.
+/// The probability that a run enables silent corruption, if that fault is allowed. It is in permille.
 const ODDS_OF_QUIET_CORRUPTION: u64 = 200;
 
-/// The share of runs that enable each of `ErasedEnd`, `OldLog` and `Scattered` if it is allowed, in
-/// permille.
+/// The probability that a run enables `ErasedEnd`, if that fault is allowed, in permille. The same goes
+/// for `OldLog` and `Scattered`.
 const ODDS_OF_LOSS: u64 = 300;
 
 /// The kinds, frequency and duration of the faults in one run.
@@ -254,7 +252,7 @@ impl Swarm {
     pub(crate) fn draw(allowed: &[Kind], seed: u64) -> Self {
         let mut chance = Chance::named(seed, "swarm");
         let odds = chance.pick(&[150, 400, 700]);
-        // Some kinds have odds of their own.
+        // Some kinds are enabled with a probability of their own.
         let mut apart = Chance::named(seed, "quiet rot");
         let mut kinds: Vec<Kind> = allowed
             .iter()

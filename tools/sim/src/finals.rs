@@ -269,8 +269,7 @@ pub(crate) fn books(
             let mut found = Vec::new();
             ledger.query(operation::LOOKUP_TRANSFERS, sent.id.as_bytes(), &mut found);
             let status = result.transfer_status();
-            // When an existing linked chain is repeated, its other events fail with this status
-            // although they exist.
+            // When a client repeats a stored linked chain, all events but one get this status, although they exist.
             if status == Some(CreateTransferStatus::LinkedEventFailed) {
                 continue;
             }
@@ -298,7 +297,7 @@ pub(crate) fn books(
 }
 
 fn is_alike(row: &Transfer, sent: &Transfer) -> bool {
-    // A post or void inherits the reservation's fields.
+    // A post or void inherits the fields of its pending transfer.
     let has_fields = sent.pending_id.get() != 0
         || row.user_data_64 == sent.user_data_64
             && row.amount == sent.amount

@@ -2,13 +2,14 @@
 //! writes succeed.
 //!
 //! - The production code in `admin` computes the reports from the cores' own status pages.
-//! - The check watches the clients' writes. A write counts as waiting only while its client has
-//!   unimpaired links to all nodes. Its wait starts again whenever its group applies a command.
-//! - The wait also starts again after a new leader has kept its quorum for a while. Reports were right to
-//!   say healthy then, even if the client was waiting for a timeout elsewhere. Without this rule, two outages
-//!   that are each too short to be reported would count as one.
-//! - A report cannot react instantly. It may be wrong for twice the time after which a replica
-//!   reports a stall, plus two seconds. That is 8 s, unless the election timeout exceeds a second.
+//! - The check watches the clients' writes. A write counts as waiting only while its client has unimpaired links to
+//!   all nodes. The write's waiting time is reset whenever its group applies a command.
+//! - The waiting time is also reset once a new leader has kept its quorum for a while. The cluster was
+//!   then really healthy, even if the client was still waiting for a timeout at another node. Without
+//!   this rule, two outages that are each too short to be reported would count as one.
+//! - A report cannot react instantly. It may be wrong for two stall timeouts plus two seconds, where
+//!   the stall timeout is the time after which a replica reports a stall. That is 8 s, unless the
+//!   election timeout exceeds a second.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ pub(crate) struct HealthJudge {
     waiting: BTreeMap<(usize, Scope), Wait>,
 }
 
-/// A write's wait for a group that applies no command.
+/// The period for which a write has been waiting while its group has applied no command.
 #[derive(Clone, Copy)]
 struct Wait {
     since: u64,
@@ -60,9 +61,10 @@ impl Wait {
         }
     }
 
-    /// Combines the wait so far with `fresh`, the wait that would begin now. A leader without a quorum steps down
-    /// after about one election timeout, so one that lasts 1.5 timeouts has had a quorum meanwhile, and the wait
-    /// starts again.
+    /// Returns the wait so far, or `fresh` (a wait that begins now) if the group has made progress.
+    ///
+    /// Progress is a newly applied command, or a new leader that has lasted 1.5 election timeouts. Such a leader must
+    /// have had a quorum, because a leader without one steps down after about one timeout.
     fn continued(mut self, fresh: Self, election_timeout: u64) -> Self {
         if self.leader.map(|(term, _)| term) != fresh.term {
             self.leader = fresh.leader;
@@ -85,7 +87,8 @@ struct Port {
 }
 
 impl HealthJudge {
-    /// Forgets the admin port of a process that has ended. Its cluster was not healthy meanwhile.
+    /// Forgets the admin port of a process that has ended. The end of the process also interrupts its
+    /// cluster's healthy period.
     pub(crate) fn forget(&mut self, node: usize, cluster: usize) {
         self.ports.remove(&node);
         self.healthy_since.remove(&cluster);

@@ -5,7 +5,8 @@
 //! - When a run has ended, every chapter is on a majority of its group's nodes or in the store.
 //! - By then, each replica memory-maps only its newest chapters, and stays within its disk limit.
 //!
-//! The replies are checked by the reference ledger of the [`crate::chronicle`].
+//! The replicas' replies are not checked here, but against the reference ledger in
+//! [`crate::chronicle`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +28,12 @@ const MILLISECOND: u64 = 1_000_000;
 /// chapters. A request to the store may back off for half a minute.
 const SETTLED_NS: u64 = 90_000 * MILLISECOND;
 
-/// The number of chapters that one index volume covers. They enter and leave the old history
-/// together.
+/// The number of chapters that one index volume (an index file) covers. These chapters enter and leave
+/// the old history together.
 const VOLUME: usize = 8;
 
-/// The most chapter files that a replica may map after its maintenance is done: those of two index
-/// volumes, and those of the volume being filled.
+/// The most chapter files that a replica may have memory-mapped after its maintenance is done. That is
+/// the chapters of two complete index volumes, plus those of the volume being filled.
 const MAPPED_MAX: u64 = 3 * VOLUME as u64;
 
 const KEPT: &str = "every row is on a quorum or in the store";
@@ -129,7 +130,7 @@ impl World {
         Ok(())
     }
 
-    /// Flips bits in a file of old history of which the store has a copy.
+    /// Flips bits in a file of old history. It chooses only files that the object store also has.
     fn damage_old_file(&mut self, number: usize) {
         let (node, chance) = (&self.nodes[number], &mut self.chance);
         let disk = &node.stores[chance.place(node.stores.len())];
@@ -200,7 +201,7 @@ impl World {
 
     fn judge_bounds(&self, node: &Node, scope: Scope, report: &Report) -> Result<(), Broken> {
         // Chapters above the horizon, where the old history ends, are not counted. A restore may leave
-        // such files from after the restored time, until new chapters replace them.
+        // such chapters from after the restored time, until new ones replace them.
         let end = report.horizon / SMALL_CHAPTER_ROWS as u64;
         let own = (node.old_chapters())
             .filter(|(name, _)| name.group == scope.group && name.number < end);

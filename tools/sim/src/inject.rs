@@ -80,8 +80,7 @@ impl World {
             Kind::EmptyDisk => return self.lose_disks(node),
             Kind::ErasedEnd => return self.erase_end(node),
             Kind::Scattered => return self.scatter(node),
-            // These two faults only take a copy here. They count as injected when the copy is
-            // restored.
+            // These two faults only take a copy here. They count as injected at the later rollback to that copy.
             Kind::OldLog => {
                 self.put_log_aside(node, lasts);
                 return false;
@@ -264,8 +263,8 @@ impl World {
         Ok(())
     }
 
-    /// Corrects the clocks of each cluster in which some group may lack a majority of agreeing clocks. A node that
-    /// has started among such clocks would never assign a timestamp.
+    /// Corrects the clocks of a cluster if one of its groups may lack a majority of agreeing clocks. A
+    /// node that starts without such a majority would never assign a timestamp.
     fn set_clocks(&mut self) {
         for node in 0..self.nodes.len() {
             let members = self.nodes[node].members.clone();

@@ -7,8 +7,8 @@
 //! {"index":1,"time":19,"process":3,"type":"ok","f":"txn","key":null,"value":[["append",7,21]]}
 //! ```
 //!
-//! - The workloads `append` and `set` give transactions of one operation. `register` gives reads,
-//!   writes and compare-and-sets, and `bank` lists its transfers.
+//! - For the workloads `append` and `set`, a line is a transaction of one operation. For `register`, it
+//!   is a read, a write or a compare-and-set. For `bank`, it lists the request's transfers.
 //! - A process has one operation in flight. After an unknown outcome (`info`), its number is not
 //!   used again.
 //! - Repetitions of completed requests are left out, because they have no effect.

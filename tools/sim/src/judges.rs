@@ -1,7 +1,7 @@
 //! Checks Raft's invariants while a run is in progress.
 //!
-//! - After every turn of a shard's event loop, the indexes, terms, votes and roles of the replicas that
-//!   the shard reports as touched are checked.
+//! - After every turn of its event loop, a shard reports which replicas it has touched. The indexes,
+//!   terms, votes and roles of those replicas are then checked.
 //! - A few times per simulated second, all other replicas are checked to be unchanged, and complete
 //!   logs are compared.
 //! - After a restart, a replica must still have everything that it knew to be durable: its term,
@@ -31,8 +31,8 @@ pub struct Judges {
     kept: BTreeMap<(usize, u64), Kept>,
     /// The number of elections that were won.
     pub elections: u64,
-    /// Groups with a new leader. Their logs are compared at once, because the invariants must see
-    /// every leader.
+    /// Groups with a new leader. Their logs are compared at once, because the invariants must be
+    /// checked for every leader, even a short-lived one.
     pub elected: Vec<Scope>,
 }
 
@@ -42,10 +42,10 @@ struct Group {
     /// The term of every entry that was ever seen committed, by index.
     committed: Vec<u64>,
     invariants: RaftInvariants,
-    /// The nodes whose own logs have listed them as members.
+    /// The nodes that have been seen with a log that lists them as members.
     have_learned: BTreeSet<NodeId>,
-    /// The nodes whose disks were rolled back undetectably, each with the term of the rollback.
-    /// That term's leader has too high a match index for the node until the node rejects an append.
+    /// The nodes whose disks were rolled back undetectably, each with the term of the rollback. Until
+    /// such a node rejects an append, the leader of that term has too high a match index for it.
     reverted: BTreeMap<NodeId, u64>,
 }
 
@@ -86,8 +86,8 @@ impl Judges {
                 let committed = group.map_or(&[][..], |group| group.committed.as_slice());
                 let is_excused = is_damaged || kept.is_replaced(committed, raft);
                 if is_damaged && raft.damage() == Damage::Votes {
-                    // The replica reports that it may have lost its votes, and does not vote until
-                    // its group has confirmed it.
+                    // The replica reports that it may have lost its votes, and does not vote until its
+                    // group confirms that it may.
                     continue;
                 }
                 let node = judged.node;
@@ -110,7 +110,7 @@ impl Judges {
         self.kept.retain(|(kept, _), _| *kept != node);
     }
 
-    /// Records that a node's disks were put back to an earlier state without its knowledge.
+    /// Records that a node's disks were rolled back to an earlier state without its knowledge.
     pub(crate) fn excuse_reversion(&mut self, cluster: usize, node: NodeId) {
         let groups = self.groups.iter_mut();
         for (_, group) in groups.filter(|(scope, _)| scope.cluster == cluster) {
@@ -124,7 +124,7 @@ impl Judges {
         (self.groups.values_mut()).for_each(|group| group.reverted.clear());
     }
 
-    /// Forgets a cluster, whose nodes were all stopped and put back to an earlier state.
+    /// Forgets a cluster after all its nodes were stopped and rolled back to an earlier state.
     pub(crate) fn forget_cluster(&mut self, cluster: usize, nodes: &[usize]) {
         self.groups.retain(|scope, _| scope.cluster != cluster);
         nodes.iter().for_each(|node| self.excuse(*node));
@@ -192,8 +192,8 @@ impl Judges {
             let mut was = std::mem::replace(was, is);
             let scope = Scope::new(judged.cluster, group);
             if is.is_vacant {
-                // The replica has discarded its log, because its group lives on other nodes. Its term
-                // and its vote must still not go back.
+                // The replica has discarded its log, because its group has moved to other nodes. Its
+                // term and its vote must still not regress.
                 (was.commit, was.applied) = (is.commit, is.applied);
                 self.groups
                     .entry(scope)

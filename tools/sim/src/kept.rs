@@ -13,7 +13,7 @@ pub(crate) struct Kept {
     pub(crate) vote: Option<NodeId>,
     /// The last durable entry: index and term.
     last: (u64, u64),
-    /// The durable entries beyond its commit index: the first one's index, and the terms of all.
+    /// The durable entries beyond the replica's commit index: the index of the first, and the term of each.
     open: (u64, Vec<u64>),
     /// True if the replica lost its votes with its disk, and its group has not yet confirmed that
     /// it may vote again.
@@ -58,8 +58,8 @@ impl Kept {
         held.is_some() && held != agreed && agreed == is
     }
 
-    /// Checks that the restarted replica has the recorded term and vote, and also the entries
-    /// unless `is_excused`. The error names what is missing, with the old and the new value.
+    /// Checks that the restarted replica has the recorded term, vote and entries. If `is_excused` is true, the
+    /// entries are not checked. The error names what is missing, with the old and the new value.
     pub(crate) fn is_in(
         &self,
         raft: &Raft,

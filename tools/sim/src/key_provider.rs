@@ -3,8 +3,7 @@
 //!
 //! - Keys are derived from the seed; a wrapped key is the key's number, which is useless without
 //!   the provider.
-//! - An object numbers its chunks from zero, so a key for two different objects would repeat its
-//!   nonces.
+//! - An object numbers its chunks from zero, so using one key for two different objects would repeat nonces.
 
 use std::collections::BTreeMap;
 

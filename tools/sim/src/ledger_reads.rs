@@ -17,13 +17,15 @@ pub(crate) fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) ->
         .collect()
 }
 
-/// Returns the ledger's stream of changes from the change number `first` on, without the placeholders,
-/// which only fill gaps in the numbering, and without the changes of attachments, which move no money.
+/// Returns the ledger's stream of changes from the change number `first` on.
+///
+/// It leaves out placeholders, which only fill gaps in the numbering, and changes of attachments, which
+/// move no money.
 pub(crate) fn changes(ledger: &Ledger, first: u64) -> Vec<Change> {
     changes_with(ledger, first, 0)
 }
 
-/// Acts as [`changes`], with an option of [`ChangesFilter`].
+/// Works like [`changes`], but also sets an option of [`ChangesFilter`].
 pub(crate) fn changes_with(ledger: &Ledger, first: u64, option: u8) -> Vec<Change> {
     let (mut all, mut filter) = (Vec::new(), ChangesFilter::new_zeroed());
     (filter.number_min, filter.limit) = (first.into(), u32::MAX.into());
@@ -51,8 +53,8 @@ pub(crate) fn open_transactions(ledger: &Ledger) -> Vec<OpenTransaction> {
     read(ledger, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes())
 }
 
-/// Returns the state of a cross-group transaction in this ledger. The ledger's part of the transaction
-/// can have an outcome while it is still open, if its decision is deferred.
+/// Returns the state of a cross-group transaction in this ledger. If the decision is deferred, the
+/// ledger's part of the transaction can have an outcome and still be open.
 pub(crate) fn state_of(ledger: &Ledger, number: u128) -> Answer {
     let request = Resolve {
         number: number.into(),

@@ -51,9 +51,10 @@ pub fn is_linearizable<M: Model>(model: &M, history: &[Interval<M::Operation>]) 
     search(model, history, u64::MAX).expect("a search without a limit ends")
 }
 
-/// Returns whether the histories of several independent keys are all linearizable. They are
-/// searched in turn with a growing step limit, because a violation is often found long before the
-/// hardest valid history is proved.
+/// Returns whether the histories of several independent keys are all linearizable.
+///
+/// The keys are searched round-robin with a growing step limit, because a violation is often found long
+/// before the hardest valid history is proved.
 #[must_use]
 pub fn are_linearizable<M: Model>(model: &M, histories: &[&[Interval<M::Operation>]]) -> bool {
     let mut open = histories.to_vec();

@@ -72,7 +72,8 @@ impl Machine {
         Self::with_padding(model, group, model.chapter_rows())
     }
 
-    /// A ledger that is split off pads its inherited rows to a multiple of `padded_rows`.
+    /// Creates an empty state machine. If a split later creates a ledger from it, the inherited rows
+    /// are padded to a multiple of `padded_rows`.
     fn with_padding(model: Model, group: u64, padded_rows: usize) -> Self {
         if !matches!(model.workload, Workload::Bank | Workload::Chains) {
             return Self::Objects(Objects::default());
@@ -87,9 +88,12 @@ impl Machine {
         Self::Ledger(Box::new(with_sessions(GroupId(group), ledger)))
     }
 
-    /// Creates an empty state machine with which a checker replays the log of one of a cluster's
-    /// `groups`. It keeps its whole history in memory. After a split it numbers its rows as the replicas do, whose chapters have
-    /// `chapter_rows` rows if that is not the usual size.
+    /// Creates an empty state machine on which a checker replays a group's log. The cluster has
+    /// `groups` groups.
+    ///
+    /// The state machine keeps its whole history in memory. After a split it must number its rows as
+    /// the replicas do, which depends on the size of their chapters. `chapter_rows` gives that size, or
+    /// is `None` for the default.
     pub(crate) fn reference(
         workload: Workload,
         group: u64,

@@ -59,7 +59,7 @@ fn carry_out(arguments: &Arguments) -> Result<ExitCode, Box<dyn Error>> {
     }
 }
 
-/// Returns the runs of one seed: one in each world of a campaign, and otherwise a single one.
+/// Returns the runs of one seed. A campaign has one run in each world, and any other invocation has a single run.
 fn setups(arguments: &Arguments, seed: u64) -> Vec<Setup> {
     let given = &arguments.setup;
     if !arguments.campaign {
@@ -110,8 +110,8 @@ fn run_seeds(arguments: &Arguments) -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::from(u8::from(!report.failed.is_empty())))
 }
 
-/// Returns a line with the speed of the median run, if there were several. The overall speed is
-/// dominated by a few large worlds.
+/// Returns a line with the speed of the median run, if there were several. The median is shown because
+/// a few large worlds dominate the overall speed.
 fn median_line(mut speeds: Vec<u64>) -> String {
     speeds.sort_unstable();
     match speeds.len() {

@@ -1,5 +1,5 @@
-//! The bugs that the exam (the simulator's mutation test) plants in the production code, grouped by
-//! the world in which they show.
+//! The bugs that the exam (the simulator's mutation test) plants in the production code, grouped by the
+//! world that exposes them.
 
 use backup::mutants::Mutant as K;
 use cold::mutants::Mutant as S;
@@ -19,7 +19,7 @@ pub(crate) const MIXED: &str = "--faults settled --rate 60";
 /// Short and frequent crashes and partitions.
 pub(crate) const STORM: &str =
     "--faults crash,power,isolate,partition,one-way,mute,pause --rate 400 --all-on --storm";
-/// Deposed leaders keep running, and clients often ask them.
+/// Deposed leaders keep running, and clients often send requests to them.
 const MUTE: &str = "--faults mute --rate 200 --all-on --restless";
 /// Members and quorum sizes change all the time.
 const MEMBERS: &str = "--rate 100 --all-on --storm --faults \
@@ -29,14 +29,13 @@ const LOSSES: &str = "--rate 200 --all-on --storm --faults \
     empty-disk,old-image,old-log,erased-end,isolate,crash,mute,power,scattered";
 /// Only clocks fail.
 const CLOCKS: &str = "--faults clock-step --rate 10 --all-on --groups 3 --minutes 0.12";
-/// The operator acts on nodes. Most faults must be mild, so that the cluster is healthy enough for
-/// that.
+/// The operator acts on nodes. Most faults must be mild, because those actions need a fairly healthy cluster.
 const ACTIONS: &str = "--with small-chapters,actions --minutes 0.4 --rate 60 --all-on";
 /// Groups move between the nodes of a pool.
 const MOVES: &str = "--with small-chapters,actions,moves --topology five --rate 60 --all-on \
     --faults move-group,power,isolate";
 
-/// The flags of a world, and the name of each of its bugs, with its mutant and a seed that catches it.
+/// The flags of a world, and the bugs that it exposes. Each bug has a name, a mutant, and a seed that catches it.
 type Group = (
     &'static [&'static str],
     &'static [(&'static str, Mutant, u64)],

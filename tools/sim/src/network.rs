@@ -1,5 +1,5 @@
-//! The simulated network, which carries byte streams with the delays between the sites and with every
-//! fault that TCP does not hide.
+//! The simulated network, which carries byte streams with the delays between the sites. It can inject
+//! every fault that TCP does not hide from an application.
 //!
 //! - A stream keeps its order, and loses only its tail when it breaks. Bytes that a partition holds
 //!   back arrive after it has healed, like retransmissions.
@@ -7,8 +7,8 @@
 //!   restarted machine.
 //! - At most `WINDOW_BYTES` are in flight in each direction of a stream. Beyond that the sender
 //!   must wait.
-//! - Everything that a receiver must handle creates a wake-up, which the simulation turns into an
-//!   event.
+//! - Whenever a receiver has something to handle, the network records a wake-up, which the simulation
+//!   turns into an event.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,7 +48,7 @@ pub(crate) struct Link {
     pub clog_ns: u64,
     /// One in this many pieces has a bit flipped that TCP does not detect. 0 disables the fault.
     pub flip_one_in: u64,
-    /// One in this many pieces resets the connection. 0 disables the fault.
+    /// The connection is reset at one in this many pieces. 0 disables the fault.
     pub tear_one_in: u64,
 }
 
@@ -121,8 +121,8 @@ struct Wire {
     torn_at: [Option<u64>; 2],
 }
 
-/// For each end of a stream, the time from which a read has a result unless the link is cut.
-/// `u64::MAX` means never.
+/// For each end of a stream, the time from which a read returns data or the end of the stream, unless
+/// the link is cut. `u64::MAX` means never.
 type News = [u64; 2];
 
 #[derive(Debug)]
@@ -312,8 +312,8 @@ impl Network {
         }
     }
 
-    /// Opens a stream. If something listens at `address`, it can accept after the one-way delay.
-    /// Otherwise the stream is reset, or stays silent if the machine is unreachable.
+    /// Opens a stream. If something listens at `address`, the listener can accept the stream after the
+    /// one-way delay. Otherwise the stream is reset, or stays silent if the machine is unreachable.
     pub(crate) fn dial(
         &self,
         endpoint: Place,
@@ -372,13 +372,13 @@ impl Network {
         self.0.borrow_mut().read(end, space)
     }
 
-    /// Appends to `ready` those of `ends` at which a read has a result.
+    /// Appends to `ready` each of `ends` that is readable.
     pub(crate) fn ready<K: Copy>(&self, ends: &[(K, End)], ready: &mut Vec<(K, End)>) {
         let world = self.0.borrow();
         ready.extend(ends.iter().filter(|(_, end)| world.is_ready(*end)));
     }
 
-    /// Returns whether a read at this end has a result.
+    /// Returns whether this end is readable, which includes the end of the stream.
     pub(crate) fn is_ready(&self, end: End) -> bool {
         self.0.borrow().is_ready(end)
     }
@@ -528,7 +528,7 @@ impl World {
         }
     }
 
-    /// Recomputes the time from which a read at this end has a result.
+    /// Recomputes the time from which this end is readable.
     fn look(&mut self, wire: usize, side: usize) {
         let state = &self.wires[wire];
         let pipe = &state.pipes[side];
@@ -657,7 +657,7 @@ impl World {
     }
 
     /// Handles the healing of a cut link. Bytes that were held back arrive after a retransmission
-    /// delay, and streams with a vanished end are reset.
+    /// delay, and a stream is reset if one of its ends has been closed meanwhile.
     fn healed(&mut self, from: Machine, to: Machine) {
         for wire in self.streams(|machines| machines == [from, to] || machines == [to, from]) {
             let to_side = usize::from(self.wires[wire].machines[1] == to);

@@ -67,14 +67,14 @@ pub struct Node {
     pub object_store: Option<SimObjectStore>,
     /// The store that the cluster used before, which the node only reads.
     pub(crate) previous_store: Option<SimObjectStore>,
-    /// An object store, and the ownership (cluster number or identity) that the node has found in that
-    /// store and recorded in its data folder.
+    /// The object store that the node's data folder records, with the owner (a cluster number or an
+    /// identity) that the node has found in that store.
     pub(crate) known_store: Option<(SimObjectStore, Found)>,
     /// The running process's knowledge of its cluster's founding id. The stored record of that id outlives the
     /// process.
     pub(crate) founding: NodeFounding,
-    /// The limit, in bytes, on the old history (past transfers that have left memory) on the node's
-    /// disks, if there is one.
+    /// The limit, in bytes, on the old history that the node keeps on its disks, if there is a limit.
+    /// Old history is the past transfers that have left memory.
     pub(crate) disk_limit: Option<u64>,
     /// The cores of the running process. The list is empty while the node is down.
     pub cores: Vec<Core>,
@@ -91,7 +91,7 @@ pub struct Node {
     pub may_misread: bool,
     /// True while the node's disks are full.
     pub is_full: bool,
-    /// The old format level of the entries that the node writes, until it is upgraded.
+    /// The old format level in which the node writes its entries. It is `None` once the node is upgraded.
     pub(crate) old_level: Option<u8>,
     /// The bug that is planted in the node's state machines.
     pub flaw: Flaw,
@@ -118,12 +118,12 @@ pub struct Core {
     pub free_at: u64,
     /// The time at which the core needs its next turn if nothing arrives.
     pub timer: u64,
-    /// The time of the core's earliest timer event in the queue. If that event fires before
-    /// `timer`, a new one is scheduled.
+    /// The time of the core's earliest timer event in the queue. If that event fires before `timer`, a
+    /// new event is scheduled.
     pub alarm: u64,
     /// The cached conversion of the last timer from the node's clock to simulated time.
     pub lookup: Lookup,
-    /// True if a turn is scheduled for the time at which the current one ends.
+    /// True if another turn is scheduled for the time at which the current turn ends.
     pub is_deferred: bool,
     /// True if the log had a torn tail that was truncated at the start.
     pub has_cut: bool,
@@ -439,7 +439,7 @@ impl Node {
         }
     }
 
-    /// Runs one turn of a core; returns when it needs the next one, in simulated time.
+    /// Runs one turn of a core's event loop. Returns the simulated time at which the core needs its next turn.
     pub(crate) fn turn(&mut self, core: u16, now: u64) -> (NextTurn, u64) {
         let clock = self.clock;
         if let Some(object_store) = &self.object_store {

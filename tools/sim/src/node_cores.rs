@@ -1,8 +1,8 @@
 //! A simulated client's knowledge of how many cores each node has.
 //!
 //! Every handshake states the node's number of cores. If a core cannot be reached, the client assumes
-//! that its node has only one, so that the next request goes to core 0. The production clients wait a
-//! moment before they assume that.
+//! that the node has only one core, so that the next request goes to core 0. The production clients
+//! wait a moment before they assume that.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::traits::Trait;
 #[derive(Clone, Debug)]
 pub(crate) struct NodeCores {
     pub(crate) initial: u16,
-    /// The number of cores of each node. It is `None` in worlds where the numbers never change, whose
-    /// clients always use `initial`.
+    /// The number of cores of each node. It is `None` in worlds where the numbers never change. The
+    /// client then always uses `initial`.
     known: Option<BTreeMap<Machine, u16>>,
 }
 
@@ -45,8 +45,8 @@ impl NodeCores {
         net::placement::core_of(group, self.cores(node))
     }
 
-    /// Updates a node's number of cores after a connection to one of them has delivered a reply or has
-    /// closed. `welcome` is the connection's handshake, if that was completed.
+    /// Updates a node's number of cores after a connection to one of its cores has delivered a reply or
+    /// has closed. `welcome` is the connection's handshake, if the handshake was completed.
     pub(crate) fn learn(&mut self, node: Machine, core: u16, welcome: Option<&Welcome>) {
         let cores = welcome
             .map(|welcome| welcome.cores)

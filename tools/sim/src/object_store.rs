@@ -4,8 +4,8 @@
 //! - Every operation takes a random time. Faults make the store busy or slow, lose its answers,
 //!   truncate or corrupt its reads, or outdate its listings.
 //! - The operations of a process that has died are executed later, or never.
-//! - Only the faults in `losses` take an acknowledged object away. In a world without them, a missing
-//!   object is a bug in the code that deletes objects.
+//! - Only the faults in the module `losses` destroy an acknowledged object. In a world without them, a
+//!   missing object is a bug in the code that deletes objects.
 
 mod backups;
 mod contents;
@@ -56,8 +56,8 @@ const BYTES_MAX: u64 = 64 << 20;
 const BUDGET_BYTES: usize = 1 << 20;
 /// The size of each core's cache of downloaded files.
 const CACHE_BYTES: u64 = 1 << 20;
-/// The minimum age at which an unreferenced object is deleted, and the interval of a group's store
-/// maintenance. Both are in seconds, and short enough to take effect within a run.
+/// The minimum age at which an unreferenced object is deleted. The next constant is the interval of a
+/// group's store maintenance. Both are in seconds, and short enough to take effect within a run.
 const GRACE: u64 = 8;
 const EVERY: u64 = 2;
 /// The sizes of a manifest's pages. They are so small that a manifest grows into a tree of pages within
@@ -78,7 +78,7 @@ struct Inner {
     now: u64,
     /// The operations of dead processes, each with the time at which it reaches the store.
     late: Vec<(u64, Task)>,
-    /// Entries reported to cores as stored, by group.
+    /// The entries that the cores were told are stored, by group.
     reported: BTreeMap<u64, IndexRanges>,
     /// The last entry of each group that was stored before the backup began.
     before_backup: BTreeMap<u64, u64>,
@@ -90,7 +90,7 @@ struct Inner {
     epoch: u64,
     /// The retention of the cluster's backup.
     policy: Policy,
-    /// The latest Unix time that a thread which applies retention has seen.
+    /// The latest Unix time that any thread has seen while it applied the retention policy.
     wall_max: u64,
     has_reader_written: bool,
     is_encrypted: bool,
@@ -165,15 +165,15 @@ impl SimObjectStore {
         self.0.borrow().is_encrypted
     }
 
-    /// Records that a core is notified that the store has a group's entries in this range.
+    /// Records that a core has been told that the store has a group's entries in this range.
     fn confirm(&self, group: u64, since: u64, last: u64) {
         self.note_if_before_backup(group, last);
         let reported = &mut self.0.borrow_mut().reported;
         reported.entry(group).or_default().insert(since, last);
     }
 
-    /// Returns the last index of the contiguous range of stored entries that contains `index`, as
-    /// reported to the cores.
+    /// Returns the end of the contiguous range of stored entries that contains `index`. Only entries
+    /// that were reported to the cores as stored count.
     #[must_use]
     pub(crate) fn reach(&self, group: u64, index: u64) -> Option<u64> {
         let inner = self.0.borrow();
@@ -282,7 +282,7 @@ impl Inner {
         self.chance.between(least, most) + slow
     }
 
-    /// Performs a task, which the uploader of `node` may have sent.
+    /// Performs a task. If a node's uploader has sent the task, `node` is that node.
     fn perform(&mut self, node: Option<usize>, task: Task) -> Result<Outcome, StoreError> {
         let now = self.now;
         let late = self.late.extract_if(.., |(at, _)| *at <= now);
@@ -314,9 +314,9 @@ impl Inner {
 /// One thread's connection to the store, which delays every operation.
 pub(crate) struct Way {
     object_store: SimObjectStore,
-    /// The node whose uploader has the connection.
+    /// The node whose uploader owns the connection, if an uploader does.
     node: Option<usize>,
-    /// True once the connection has reached the mounted store, and not only its empty mount point.
+    /// True once the connection has seen the mounted store, as opposed to its empty mount point.
     knows_store: bool,
     waiting: Vec<(u64, u64, Task)>,
 }
@@ -395,9 +395,9 @@ struct OffloadWorker {
     object_store: SimObjectStore,
     scheduler: Scheduler<Way>,
     chance: Chance,
-    /// Groups of the files in progress, by token.
+    /// The group of each file in progress, by the file's token.
     groups: BTreeMap<u64, u64>,
-    /// The core's tokens of the lookups in progress, by the scheduler's token.
+    /// The lookups in progress. It maps the scheduler's token of each lookup to the core's token.
     finding: BTreeMap<u64, u64>,
     next_token: u64,
     /// The number of merged segments that were already added to the store's count.

@@ -1,7 +1,6 @@
 //! The workloads `register`, `append` and `set`: a client reads and changes small objects.
 //!
-//! - Values are unique in the run, and reads are frequent: writes that are never read reveal no
-//!   bugs.
+//! - Values are unique in the run. Reads are frequent, because a write that is never read reveals no bug.
 //! - Now and then a client repeats a request that was completed long ago.
 
 use std::collections::BTreeMap;

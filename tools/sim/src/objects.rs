@@ -7,7 +7,7 @@
 //! write reply   u64 1 if the write took effect, 0 if a compare-and-set did not match
 //! ```
 //!
-//! - A read uses only the key. Its `from` is 1 if the object is a register.
+//! - A read is answered from the key alone. The read's field `from` is 1 if the object is a register.
 //! - The id is an idempotency key: a repeated write gets its original answer.
 //! - All integers are little-endian.
 

@@ -1,4 +1,4 @@
-//! The plan of a run: the command line's arguments, and the rest chosen by the seed.
+//! The plan of a run, which combines the command line's arguments with the parameters that the seed chooses.
 
 use sealed::Codec;
 use shard::group::sealed_segments::History;
@@ -17,7 +17,7 @@ use crate::traits::{Trait, Traits};
 const SECOND: u64 = 1_000_000_000;
 const CODECS: [Codec; 3] = [Codec::Plain, Codec::Lz4, Codec::Zstd(1)];
 
-/// The configuration of a run, before the seed has chosen the rest.
+/// The configuration of a run, before the seed has chosen the remaining parameters.
 #[derive(Clone, Debug)]
 pub struct Asked {
     /// The sites and clusters.
@@ -41,7 +41,8 @@ pub struct Asked {
     pub workload: Workload,
     /// True if the clients' history is returned as JSON lines.
     pub keeps_history: bool,
-    /// The numbers of the drawn faults that are injected, or `None` for all of them.
+    /// The faults that the seed draws are numbered. Only those with these numbers are injected, or all
+    /// if this is `None`.
     pub only_faults: Option<Vec<u64>>,
     /// The number of clients of each cluster. The seed chooses it if this is `None`.
     pub clients: Option<usize>,
@@ -101,7 +102,7 @@ impl Asked {
 pub struct Planted {
     /// A bug in the state machines of one node of each cluster.
     pub flaw: Flaw,
-    /// One write in this many is reported as durable, but lost.
+    /// One write in this many is lost although the disk reports it as durable.
     pub lost_write_one_in: Option<u64>,
     /// Clients send everything twice; this must not break anything.
     pub stutter: bool,
@@ -156,7 +157,7 @@ pub struct Plan {
     pub cores: u16,
     /// The number of clients of each cluster.
     pub clients: usize,
-    /// Mean time between a client's answer and its next request.
+    /// The mean time from when a client gets an answer until it sends its next request.
     pub think_ns: u64,
     /// The minimum and maximum duration of a turn of a core's event loop.
     pub turn_ns: (u64, u64),
@@ -173,7 +174,7 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// The retention of log entries and snapshots. It is small, because runs are short.
     pub retention: RetentionOptions,
-    /// The settings of sealed segments, if truncated entries are kept in them.
+    /// The settings of sealed segments (files that archive truncated log entries), if the run keeps such entries.
     pub history: Option<History>,
     /// True if sealed segments are uploaded to an object store.
     pub has_store: bool,
@@ -195,8 +196,8 @@ impl Plan {
         self.asked.workload == Workload::Chains
     }
 
-    /// Returns whether each node has an extra resolver, which treats open cross-group transactions as
-    /// abandoned without waiting for a timeout.
+    /// Returns whether each node runs an early resolver. That is an extra resolver that treats open
+    /// cross-group transactions as abandoned without waiting for a timeout.
     pub(crate) fn has_early_resolvers(&self) -> bool {
         !self.has(Trait::Regions) && !self.asked.faults.is_empty() && self.seed % 4 < 2
     }
@@ -206,8 +207,8 @@ impl Plan {
         self.asked.has_backup()
     }
 
-    /// Returns the settings of one process's sealed segments. Half of the processes draw a codec of
-    /// their own, because another release may compress the same entries to other bytes.
+    /// Returns the settings of one process's sealed segments. Half of the processes choose their own
+    /// codec at random, to simulate releases that compress the same entries to different bytes.
     pub(crate) fn history_of(&self, incarnation: u64) -> Option<History> {
         let mut chance = Chance::named(self.seed ^ incarnation << 32, "codec");
         let mut history = self.history?;

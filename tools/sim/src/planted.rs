@@ -18,8 +18,8 @@ pub(crate) fn plant(planted: &Planted) {
     });
     ledger::mutants::plant(match active {
         Some(Mutant::Books(mutant)) => Some(mutant),
-        // A reused transaction number does harm only if the ledger fails to compare the events with
-        // those of the recorded transaction, so that bug is planted too.
+        // Reusing a transaction number is harmless unless the ledger also skips comparing the events
+        // with those of the recorded transaction. So that second bug is planted too.
         Some(Mutant::Chains(transaction::mutants::Mutant::NumberFromCounter)) => {
             Some(ledger::mutants::Mutant::RecordAnswersForAll)
         }

@@ -9,7 +9,7 @@ use crate::coverage::Coverage;
 use crate::faults::Kind;
 use crate::run::Outcome;
 
-/// The number of failed runs whose last events the text report shows.
+/// The text report shows the last events of at most this many failed runs.
 const STORIES_MAX: usize = 3;
 
 /// The results of all runs of one invocation.
@@ -52,8 +52,8 @@ pub struct Sums {
     pub redrawn: u64,
     /// The number of requests that were checked, including refused and unknown ones.
     pub checked: u64,
-    /// For the process that came closest to its memory budget: its use in permille, its use in
-    /// bytes, and its budget.
+    /// The memory of the process that came closest to its budget: its use in permille of the budget,
+    /// its use in bytes, and the budget.
     pub memory_max: (u64, u64, u64),
     /// The longest recovery, in nanoseconds.
     pub recovered_ns_max: u64,

@@ -12,14 +12,14 @@ use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The levels of the releases whose stored data must open.
+/// The format levels of the earlier releases whose stored data the current release must be able to open.
 const OLD_LEVELS: [u8; 3] = [0, 4, 5];
-/// The time before which no cluster is upgraded, so that its log has old entries and snapshots.
+/// No cluster is upgraded before this time, so that it first writes some entries and snapshots at the old level.
 const EARLIEST_NS: u64 = 3_000_000_000;
 
 impl Plan {
-    /// Returns the level of the entries that the nodes write until they are upgraded, if that is an
-    /// old one.
+    /// Returns the format level that the nodes write until they are upgraded, or `None` if they begin
+    /// with the current level.
     pub(crate) fn old_level(&self) -> Option<u8> {
         (self.asked.traits.has(Trait::OldLevel))
             .then(|| Chance::named(self.seed, "old level").pick(&OLD_LEVELS))

@@ -1,12 +1,11 @@
 //! A simulated operator that adds, removes and replaces nodes under new ids, and moves entire
 //! groups.
 //!
-//! - A *roster* is the target configuration of a group. The operator only submits it
-//!   (`Shard::order`), and the production code carries out the membership change. A joining node
-//!   knows only the founders, and no node knows it until a target lists its address.
-//! - Without a [pool](pools), a node never returns to a group that it has left.
-//!   Its machine stops when it has left all
-//!   groups, and restarts with its old disk.
+//! - A *roster*, or *target*, is the configuration that a group should reach. The operator only submits it
+//!   (`Shard::order`), and the production code carries out the membership change. A joining node knows only the
+//!   founders, and no other node knows the joining node until a target lists its address.
+//! - Without a [pool](pools), a node never returns to a group that it has left. The node's machine
+//!   stops when the node has left all groups, and restarts with its old disk.
 //! - Unfinished membership changes must complete after all faults have ended.
 
 pub(crate) mod pools;
@@ -153,8 +152,8 @@ impl World {
         let leave: Vec<NodeId> = roster.iter().copied().take(others.len()).collect();
         let stay = roster.iter().copied().skip(others.len());
         let next: BTreeSet<NodeId> = stay.chain(others.iter().map(|(_, id)| *id)).collect();
-        // A node learns the identity of its object store from group 0, so it must stay a member of
-        // that group.
+        // A node learns the identity of its object store from group 0, so at least one of the new
+        // voters must be in group 0.
         let is_without_store = self.plan.has_store
             && scope.group != 0
             && next.is_disjoint(&self.roster(Scope { group: 0, ..scope }));
@@ -168,7 +167,7 @@ impl World {
         true
     }
 
-    /// Submits each unfinished target to its group's leader again, and shuts down the nodes that
+    /// Submits each unfinished target to the leader of its group again, and shuts down the nodes that
     /// have left all groups.
     pub(crate) fn tend_rosters(&mut self) {
         self.count_groups();
@@ -187,8 +186,7 @@ impl World {
         }
     }
 
-    /// Lets a group that a split has created inherit the configuration that was last requested for its
-    /// parent.
+    /// Gives a group that was created by a split the configuration that was last requested for its parent.
     pub(crate) fn inherit_roster(&mut self, scope: Scope) {
         let (parent, rosters) = (
             self.plan.lineage(scope).nth(1).unwrap_or(scope),
@@ -304,9 +302,10 @@ impl World {
         is_requested
     }
 
-    /// Changes the quorum sizes of a group that has a target, or drains leadership from some of its
-    /// nodes, by submitting a new target. Returns `None` for groups without a target and for other
-    /// kinds of command.
+    /// Submits an amended target for a group that has one.
+    ///
+    /// The new target changes the quorum sizes, or drains leadership from some nodes. Returns `None`
+    /// for groups without a target and for other kinds of command.
     pub(crate) fn amend_target(&mut self, kind: Kind, scope: Scope) -> Option<bool> {
         let mut target = self.rosters.targets.get(&scope)?.clone();
         match kind {

@@ -34,10 +34,10 @@ const ROUND_TRIPS: u64 = 40;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// How long clients continue after all faults have ended.
 const CALM_NS: u64 = 3 * SECOND;
-/// The time after the faults within which every node has learned what the majority's clocks show.
+/// After the faults have ended, every node learns the time of the majority's clocks within this period.
 const WELL_CLOCKS_NS: u64 = 2 * SECOND;
-/// The further time that a connection attempt needs to time out, if it began while the other node's machine was
-/// off.
+/// The extra time that is allowed for a connection attempt to time out, in case it began while the
+/// other node's machine was off.
 const DIAL_TIMEOUT_NS: u64 = 2 * SECOND;
 /// The interval at which a run checks whether a phase is complete.
 const LOOK_NS: u64 = 50 * MILLISECOND;
@@ -212,14 +212,14 @@ fn bound_ns(world: &World) -> u64 {
     WELL_NS + travel_ns(world) + fetching_ns(world) + copying_ns
 }
 
-/// Returns the time needed to fetch all chapters of the node that has the most. Each is read, sent
-/// and written, one after the other.
+/// Returns the time that a node needs to fetch all its chapters, for the node with the most chapters.
+/// The chapters are read, sent and written one at a time.
 fn fetching_ns(world: &World) -> u64 {
     let chapters = world.nodes.iter().map(|node| {
         let names = node.stores.iter().flat_map(MemoryStore::names);
         names.filter(|name| name.kind == FileKind::Chapter).count()
     });
-    // A disk operation on a chapter file takes up to four times as long as one on the log.
+    // A disk operation on a chapter file takes up to four times as long as an operation on the log.
     let each_ns = 2 * 4 * world.plan.disk_ns.1 + travel_ns(world) / ROUND_TRIPS;
     chapters.max().unwrap_or(0) as u64 * each_ns
 }
@@ -325,7 +325,7 @@ fn rest(world: &mut World, healed_at: u64) -> Result<(), Broken> {
     }
 }
 
-/// Returns a violation if a replica differs from the first of its group, or has unapplied entries.
+/// Returns a violation if a replica differs from its group's first replica, or has unapplied entries.
 fn unequal(world: &World) -> Option<Broken> {
     let mut first: BTreeMap<Scope, (u64, u128)> = BTreeMap::new();
     let mut members: BTreeMap<Scope, Option<Vec<NodeId>>> = BTreeMap::new();

@@ -59,8 +59,10 @@ impl World {
         true
     }
 
-    /// Returns whether every group of a cluster can elect a leader with any one voter absent. This is necessary
-    /// because a replica that lost the end of its log in a power failure cannot safely vote.
+    /// Returns whether every group of a cluster can elect a leader with any one voter absent.
+    ///
+    /// The fault requires this, because a replica that lost the end of its log in a power failure
+    /// cannot safely vote.
     fn elects_without_one(&self, cluster: usize) -> bool {
         self.configurations(cluster).all(|membership| {
             let mut voters = membership.members().iter().filter(|member| member.votes());
@@ -69,7 +71,7 @@ impl World {
     }
 
     /// Chooses a different committed entry of the group for each member, among the entries that all
-    /// of them hold. Returns the member, its core, and the location of the entry's payload on disk.
+    /// members hold. Returns the member, its core, and the location of the entry's payload on disk.
     fn scattered(&mut self, group: u64, members: &[usize]) -> Vec<(usize, usize, (u32, u64, u64))> {
         let scope = |member: usize| self.nodes[member].shard_of(group);
         let ranges = members.iter().filter_map(|member| {

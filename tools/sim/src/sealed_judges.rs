@@ -1,6 +1,7 @@
 //! Checks that entries which were truncated from the log stay available and unchanged.
 //!
-//! - Every applied entry of every group is in a log, in a sealed segment, or in the object store.
+//! - Every applied entry of every group is in a log, in a sealed segment (a file of archived entries),
+//!   or in the object store.
 //! - A sealed segment never changes except by a redaction, and its entries are the committed ones.
 //! - Entries that an upload receipt reports as stored are read back from the object store at the
 //!   end of a run, and compared byte for byte.
@@ -23,8 +24,8 @@ use crate::verdict::{Broken, Scope};
 pub struct SealedJudges {
     /// The hash and the codec of each sealed segment, by node, group, first index and last index.
     files: BTreeMap<(usize, u64, u64, u64), (u128, Codec)>,
-    /// For each range of a group: the first node that sealed it, and the hash of what its file
-    /// contains. The compressed bytes may differ between nodes.
+    /// For each range of a group's log: the first node that sealed it, and the hash of the file's
+    /// content. The compressed bytes may differ between nodes.
     alike: BTreeMap<(Scope, u64, u64), (usize, [u8; 32])>,
     /// The hash of every sealed entry.
     entries: BTreeMap<(Scope, u64), u64>,
@@ -43,7 +44,7 @@ impl SealedJudges {
         self.old_chapters.remove(&node);
     }
 
-    /// Forgets a cluster, whose nodes were all stopped and put back to an earlier state.
+    /// Forgets a cluster after all its nodes were stopped and rolled back to an earlier state.
     pub(crate) fn forget_cluster(&mut self, cluster: usize, nodes: &[usize]) {
         self.alike.retain(|(scope, ..), _| scope.cluster != cluster);
         self.entries
@@ -51,8 +52,8 @@ impl SealedJudges {
         nodes.iter().for_each(|node| self.excuse(*node));
     }
 
-    /// Checks that a node's sealed segments are unchanged, and contain the same entries as those of
-    /// other nodes, which are the committed ones.
+    /// Checks that a node's sealed segments are unchanged. Their entries must equal the committed
+    /// entries, and those that other nodes have sealed.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -102,8 +103,10 @@ impl SealedJudges {
         Ok(())
     }
 
-    /// Checks that the entries of a sealed segment equal those that other replicas sealed and
-    /// applied. Returns their hash unless a redaction may change them, and the codec of the segment.
+    /// Checks that the entries of a sealed segment equal those that other replicas sealed and applied.
+    ///
+    /// Returns the hash of the entries and the codec of the segment. The hash is omitted if a redaction
+    /// may change the entries.
     fn entries(
         &mut self,
         scope: Scope,
@@ -155,9 +158,10 @@ impl SealedJudges {
         Ok(((!has_keys).then_some(hash), segment.spec().codec))
     }
 
-    /// Checks that all segments in the manifests of a cluster's object store can be read, contain
-    /// the committed entries, and cover everything that upload receipts confirm and retention
-    /// keeps.
+    /// Checks the segments that the manifests in a cluster's object store list.
+    ///
+    /// Every segment must be readable and contain the committed entries. Together, the segments must
+    /// cover all entries that upload receipts have confirmed and that have not expired.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -238,8 +242,8 @@ pub(crate) fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broke
     Ok(())
 }
 
-/// Returns the last index of the longest range that contains `index` in the node's log, its sealed
-/// segments or the object store. A log that ends before `behind` does not count.
+/// Returns how far the entries from `index` on are available in one place: the node's log, one of its
+/// sealed segments, or the object store. The log does not count if it ends before `behind`.
 fn end_of(node: &Node, group: u64, index: u64, behind: u64) -> Option<u64> {
     let shard = node.shard_of(group)?;
     let log = shard.log_of(GroupId(group));

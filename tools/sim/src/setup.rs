@@ -1,4 +1,5 @@
-//! The flags that describe a run, from which come its configuration and the command that repeats it.
+//! The flags that describe a run. The run's configuration and the command that repeats it are both
+//! derived from them.
 //!
 //! A run depends only on its [`Setup`] and its seed. The shrinker and the exam describe their runs
 //! in this form too, so every run can be repeated from the command line.
@@ -18,7 +19,7 @@ use crate::worlds::WorldName;
 
 const MINUTE: u64 = 60_000_000_000;
 
-/// The traits that `--with` may add to a world without a name.
+/// The traits that `--with` may add if no world is selected with `--world`.
 const GENERAL_TRAITS: [Trait; 6] = [
     Trait::Demands,
     Trait::SmallChapters,

@@ -1,8 +1,8 @@
 //! Shrinks a failing run to fewer faults, nodes, groups, clients, requests and seconds, as long as
 //! it violates the same guarantee.
 //!
-//! - Faults are numbered, and each has its own random stream, so that leaving one out changes no
-//!   other.
+//! - Faults are numbered, and each has its own random stream, so that omitting one fault does not
+//!   change the others.
 //! - The list of faults is reduced by delta debugging (Zeller, "Isolating failure-inducing input",
 //!   2002), with a limit on the number of runs.
 
@@ -67,8 +67,8 @@ pub fn shrink(seed: u64, setup: &Setup) -> Option<Shrunk> {
 }
 
 impl Shrinker {
-    /// Runs the best configuration with one change, and adopts the change if the run fails with the
-    /// same kind of violation. Returns whether it did.
+    /// Applies one change to the smallest failing configuration so far, runs it, and adopts the change
+    /// if the run fails with the same kind of violation. Returns whether it did.
     fn takes(&mut self, change: impl FnOnce(&mut Setup)) -> bool {
         if self.runs >= RUNS_MAX {
             return false;
@@ -141,7 +141,8 @@ impl Shrinker {
         }
     }
 
-    /// Cuts the fault phase off after the failure, and then halves it while the run still fails.
+    /// Shortens the fault phase so that it ends just after the failure. Then halves it for as long as
+    /// the run still fails.
     fn less_time(&mut self) {
         let minutes = |nanos: u64| Some(nanos as f64 / 60e9);
         let failed_at = self.outcome.numbers.simulated_ns;

@@ -9,17 +9,18 @@
 //! ```
 //!
 //! A *payer* is a client of the gateways. The coordinator, the sessions and all rules are the
-//! production code. The event loops and threads around them are replaced by `process` and
-//! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. Every
+//! production code. The modules `process` and `services` replace the event loops and threads around
+//! that code. The message passing in `mail` replaces the TigerBeetle and peering connections. Every
 //! world with the workload `chains` runs the stack.
 //!
-//! The stack runs on any topology. The worlds with the trait `Regions` have layouts that are made for
-//! it (`worlds`), in which the operator also restores clusters and changes their region maps. Further
-//! [traits](crate::traits::Trait) add the following:
+//! The stack runs on any topology. The worlds with the trait `Regions` use topologies that are designed
+//! for the stack (see `worlds`). In those worlds the operator also restores clusters and changes their
+//! region maps. Further [traits](crate::traits::Trait) add the following:
 //!
 //! - `Backups`: every cluster runs the production uploader and restore point maker. The operator
 //!   erases, restores and reconciles clusters (`disasters`), and `backup_judge` checks the stores.
-//! - `Erasures`: the attachments of accounts are put and erased, and `erasures` checks the backups for them.
+//! - `Erasures`: attachments are added to accounts and erased, and `erasures` checks that the backups
+//!   forget them.
 //! - `Rules`: `officers` install versions of the rules and freeze accounts.
 //! - `Routes`: a payee's region may send its vote straight to the decision cluster, and running nodes
 //!   are given new region maps (`maps`).
@@ -97,7 +98,7 @@ pub(crate) struct Stack {
     /// The gateway process of each node, or `None` while the node is down.
     processes: Vec<Option<Process>>,
     payers: Vec<Payer>,
-    /// The client that the payers of each region share, in the worlds that have one.
+    /// The client that the payers of each region share, in worlds with the trait `LedgerClient`.
     ledger_clients: BTreeMap<usize, LedgerClient>,
     operator: Operator,
     disasters: Disasters,
@@ -160,8 +161,10 @@ impl World {
         }
     }
 
-    /// Stops the gateways and services unless the layout is made for the stack. Regions check
-    /// each other through log entries, so a large bank would never be idle for the final comparison.
+    /// Stops the gateways and services, except in worlds with the trait `Regions`.
+    ///
+    /// Regions keep checking each other, and those checks write log entries. A large bank would
+    /// therefore never be idle for the final comparison of the replicas.
     pub(crate) fn stop_services(&mut self) {
         if let Some(stack) = &mut self.stack {
             stack.is_stopped = !self.plan.has(Trait::Regions);

@@ -112,7 +112,7 @@ fn in_quiet_world<T>(
     result
 }
 
-/// A group whose leader was stopped, with the time and the term at which that happened.
+/// A group whose leader was stopped, with the time of the stop and the leader's term.
 struct Vacancy {
     scope: Scope,
     since: u64,
@@ -120,7 +120,7 @@ struct Vacancy {
 }
 
 impl World {
-    /// Runs for this time, and returns the bytes a second that each node has sent to its peers.
+    /// Runs for this time, and returns the bytes per second that each node has sent to its peers.
     fn sent_per_second(&mut self, nanos: u64) -> Result<Vec<u64>, Broken> {
         let before = self.sent_to_peers();
         self.run_until(self.now + nanos)?;

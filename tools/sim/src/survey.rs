@@ -1,7 +1,7 @@
 //! Checks that the round-trip times of the simulated network match the map of sites, by pinging between
 //! the nodes of every cluster.
 //!
-//! - The pings use a copy of the run's network, before anything has happened in it.
+//! - The pings use a copy of the run's network, taken before the run's first event.
 //! - A mean that differs by more than one percent fails the run.
 
 use crate::network::{End, Machine, Network, Taken};

@@ -10,8 +10,7 @@ use std::rc::Rc;
 
 /// The number of latest events that are kept.
 const KEPT: usize = 8_192;
-/// The number of latest faults, process starts and ends, and phase changes that are kept
-/// separately.
+/// Faults, process starts and ends, and phase changes are kept in a separate list of this length.
 const KEPT_TURNS: usize = 4_096;
 /// The number of events that are printed from each of the two lists.
 const PRINTED: usize = 60;
@@ -129,8 +128,10 @@ impl Trace {
         self.0.borrow().count
     }
 
-    /// Returns the last events that match `concerns`, and the matching faults, starts and ends
-    /// before them, oldest first. Returns nothing if a panic interrupted an update of the trace.
+    /// Returns the last events that match `concerns`, oldest first.
+    ///
+    /// Matching faults, process starts and process ends from before those events are included too.
+    /// Returns nothing if a panic interrupted an update of the trace.
     #[must_use]
     pub(crate) fn story(&self, concerns: impl Fn(&Event) -> bool) -> Vec<Event> {
         let Ok(inner) = self.0.try_borrow() else {

@@ -230,8 +230,8 @@ impl Transport for SimTransport {
         self.endpoint.tick(self.now);
         self.accept();
         self.read_all();
-        // A write may finish a connection, which gives the endpoint another command to execute. A
-        // second pass handles it.
+        // A write may close a connection, which gives the endpoint another command to execute. A second
+        // pass handles it.
         self.write_all();
         self.write_all();
         self.endpoint.drain_events(events);

@@ -250,8 +250,8 @@ pub enum Broken {
         /// The applied index of the group's first replica.
         expected: u64,
     },
-    /// A joining node became a voter before it had the log, so it counts in quorums but cannot help
-    /// to form them.
+    /// A joining node became a voter before it had the log. It then raises the quorum size, but cannot
+    /// help to form a quorum.
     #[error("it goes on: {scope}: node {id} became a voter before it had the log")]
     VotesEarly {
         /// The group in which the violation occurred.
@@ -407,8 +407,7 @@ pub enum Broken {
         /// The time of the majority's clocks when the entry was applied.
         right: u64,
     },
-    /// A replica keeps more applied and durable entries in memory than its cache of recent entries may
-    /// hold.
+    /// A replica's cache of recent entries exceeds its limit. Only applied and durable entries count.
     #[error(
         "memory is bounded: {scope}: node {node} keeps {bytes} bytes of applied and durable entries in memory, but the limit is {most}"
     )]
@@ -441,7 +440,7 @@ pub enum Broken {
     StateOverBudget {
         /// The group in which the violation occurred.
         scope: Scope,
-        /// The node of the state.
+        /// The node that runs the state machine.
         node: usize,
         /// The memory in use, in bytes.
         bytes: u64,
@@ -520,7 +519,7 @@ pub enum Broken {
         /// The error message.
         why: String,
     },
-    /// A node returned other entries of a group's archived log than the committed ones.
+    /// A node returned entries of a group's archived log that differ from the committed entries.
     #[error("the past is told as it was: {scope}: request {request}: {how}")]
     ToldWrong {
         /// The group in which the violation occurred.
@@ -538,7 +537,7 @@ pub enum Broken {
         /// A description of one of the objects.
         why: String,
     },
-    /// An assertion in the production code failed, or a check that has no variant of its own.
+    /// An assertion in the production code failed, or a check failed that has no variant of its own.
     #[error("no assertion fails: {0}")]
     Panicked(String),
     /// Two runs of the same seed gave these different trace hashes.

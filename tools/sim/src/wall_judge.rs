@@ -1,8 +1,8 @@
 //! Checks that the time in log entries follows the majority of the cluster's clocks, even if the
 //! leader's clock is wrong.
 //!
-//! - The check covers the period after the faults, when all nodes can reach each other. Clocks stay
-//!   as wrong as the faults left them, unless too few of them agree.
+//! - The check covers the period after the faults, when all nodes can reach each other. The simulator
+//!   does not correct the clocks after the faults, unless too few of them agree.
 //! - If clock steps and restarts are the only faults, it also covers the period until half of the
 //!   clocks have been stepped.
 //! - Nothing is required if no majority of clocks agrees, or if the cluster has already committed a
@@ -22,10 +22,10 @@ use crate::world::World;
 const SECOND: u64 = 1_000_000_000;
 /// The maximum difference between clocks that count as agreeing.
 const ALIKE_NS: u64 = 100_000_000;
-/// How far an entry may be ahead of the majority's clocks: their tolerance, and the time that
-/// requests need.
+/// How far an entry's time may be ahead of the majority's clocks. It allows for the clocks' tolerance
+/// and for the latency of requests.
 const AHEAD_NS: u64 = SECOND;
-/// The time after which the entries of a restored cluster have the present time.
+/// The entries of a restored cluster must have the current time once the cluster has run for this long.
 const BEGUN_NS: u64 = 3 * SECOND;
 /// How far an entry may be behind the majority's clocks, because its request may have waited.
 const BEHIND_NS: u64 = 30 * SECOND;
@@ -84,8 +84,10 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
     })
 }
 
-/// Checks the entries applied `during` a period against clocks that are `ahead_ns` ahead of the
-/// true time. `written` lists the highest time in any entry of the cluster at each instant.
+/// Checks the times of the entries that were applied in the period `during`.
+///
+/// The majority's clocks are `ahead_ns` ahead of the true time. `written` lists, for each instant, the
+/// highest time in any entry of the cluster so far.
 fn entries(
     scope: Scope,
     group: &BTreeMap<u64, Applied>,

@@ -49,7 +49,7 @@ const LOGS_NS: u64 = 400 * MILLISECOND;
 /// The interval at which the operator follows up on membership changes.
 const OPERATOR_NS: u64 = 250 * MILLISECOND;
 
-/// An event in the queue. It is small, because the heap moves it often.
+/// An event in the queue. The type is kept small, because the heap moves events often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     /// Something arrived at a core.
@@ -66,7 +66,7 @@ enum Due {
     Logs,
     /// The operator follows up on membership changes.
     Operator,
-    /// A party of the production stack acts.
+    /// An actor of the production stack takes a turn.
     Stack(Actor),
     /// The operator's actions on nodes take a step.
     Actions,
@@ -96,8 +96,8 @@ pub struct World {
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of turns of all cores.
     pub turns: u64,
-    /// For the process that came closest to its memory budget: its use in permille, its use in
-    /// bytes, and its budget.
+    /// The memory of the process that came closest to its budget: its use in permille of the budget,
+    /// its use in bytes, and the budget.
     pub memory_max: (u64, u64, u64),
     /// The coverage points that were reached, and under which faults.
     pub coverage: Coverage,
@@ -115,15 +115,15 @@ pub struct World {
     pub(crate) cuts: BTreeMap<(Machine, Machine), u32>,
     pub(crate) undos: BTreeMap<u32, Undo>,
     pub(crate) is_calm: bool,
-    /// Nodes that may lack what was on their disks.
+    /// The nodes that count as damaged, because they may have lost data from their disks.
     pub(crate) suspects: BTreeSet<usize>,
     /// The damaged nodes whose logs keep the damage permanently.
     pub(crate) scarred: BTreeSet<usize>,
     /// The clusters that are exempt from further damage, because any good copy in them may be the
     /// last.
     pub(crate) scattered: BTreeSet<usize>,
-    /// The nodes whose loss of data may be recorded only in their watermarks file, which says how far
-    /// the log was durable.
+    /// The nodes for which the watermarks file may be the only evidence of a data loss. That file
+    /// records how far the log was durable.
     pub(crate) remembering: BTreeSet<usize>,
     /// The bits that were flipped on the disks of running nodes.
     pub(crate) rotting: Vec<SilentCorruption>,
@@ -133,7 +133,7 @@ pub struct World {
     pub(crate) aside: BTreeMap<u64, FolderCopy>,
     /// Recently requested configurations.
     pub(crate) granted: BTreeMap<Scope, VecDeque<Membership>>,
-    /// The intended members of groups whose members change.
+    /// The target configurations of the groups with membership changes.
     pub(crate) rosters: Rosters,
     /// Gateways, payers and operators, in worlds that run the production stack.
     pub(crate) stack: Option<Box<Stack>>,
@@ -212,7 +212,7 @@ impl World {
         for client in 0..world.clients.len() {
             world.due(0, Due::Client(client as u32));
         }
-        // A world whose store loses objects injects its faults in rounds of its own.
+        // In a world whose store loses objects, the module `stores` injects the faults instead.
         if !world.plan.has(Trait::StoreLosses) {
             world.due(1_500 * MILLISECOND, Due::Fault);
         }
@@ -626,7 +626,7 @@ impl World {
         if self.is_calm || self.plan.swarm.kinds.is_empty() {
             return Ok(());
         }
-        // Each fault has its own random stream, so that leaving one out changes no other.
+        // Each fault has its own random stream, so that omitting one fault does not change the others.
         let number = self.struck;
         self.struck += 1;
         self.count_groups();
@@ -693,7 +693,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks that truncated entries are available in every cluster whose nodes all run.
+    /// Checks that truncated entries are still available. A cluster is checked only while all its nodes are running.
     fn within_reach(&self) -> Result<(), Broken> {
         if self.plan.history.is_none() {
             return Ok(());
@@ -879,8 +879,7 @@ impl World {
                 }
                 for replica in replicas {
                     let most = self.plan.window_bytes as u64;
-                    // The window's total size is cheap to get, and makes a scan of its entries
-                    // unnecessary if it is small.
+                    // The cache's total size is cheap to get. If it is small, the entries need not be scanned.
                     let is_small = replica.window.bytes() as u64 <= most;
                     let bytes = if is_small { 0 } else { hoard(replica) };
                     if bytes > most {
@@ -907,8 +906,8 @@ impl World {
     }
 }
 
-/// Returns the payload bytes of the applied and durable entries that a replica keeps in memory for
-/// followers that lag a little. Other memory is counted elsewhere.
+/// Returns the payload bytes of the applied and durable entries that a replica keeps in memory. It
+/// keeps them for followers that lag a little. Other memory is counted elsewhere.
 fn hoard(replica: &Replica) -> u64 {
     let (window, settled) = (&replica.window, replica.applied.min(replica.durable));
     let indexes = window.first().0..=settled.0.min(window.last().0);

@@ -1,7 +1,7 @@
-//! The worlds that have a name.
+//! The named worlds. A *world* is one simulated system, with its topology, workload, faults and traits.
 //!
 //! - A world has several *layouts*, each a topology with a workload and the allowed kinds of fault.
-//!   Consecutive seeds take them in turn.
+//!   Consecutive seeds cycle through the layouts.
 //! - A campaign runs every seed in every world, each time with a random choice of the traits that
 //!   the world can have.
 
@@ -19,8 +19,8 @@ use crate::topology::Topology;
 use crate::traits::{Trait, Traits};
 
 const SECOND: u64 = 1_000_000_000;
-/// The most nodes in a world whose groups each live on only some nodes of a pool. The runs of larger
-/// worlds are too short for a group to move.
+/// The size, in nodes, of the largest world that may keep each group on only some of its nodes. Larger
+/// worlds run too briefly for a group to move.
 const POOL_NODES_MAX: usize = 50;
 /// The probability that a campaign adds a trait to a world, in permille.
 const TRAIT_ODDS: u64 = 300;
@@ -112,8 +112,8 @@ impl WorldName {
         }
     }
 
-    /// Returns the configuration that a seed runs in this world, with further traits. Round-trip
-    /// times come from the folder `measured`, or from the model without one.
+    /// Returns the configuration that a seed runs in this world, with further traits. Round-trip times
+    /// come from the folder `measured`. If that is `None`, they come from the geographic model.
     pub(crate) fn asked(
         self,
         seed: u64,
@@ -189,8 +189,8 @@ const ROWS: [Row; 11] = [
     ("bank100", Bank, 1, 4, Some(5), Temper::Usual),
 ];
 
-/// Returns the layouts of [`ROWS`], in which nodes may join and leave, and all clients may have the
-/// same workload.
+/// Returns the layouts of [`ROWS`]. The arguments decide whether nodes join and leave, and can override
+/// the workload of all layouts.
 fn of_rows(
     are_nodes_added: bool,
     workload: Option<Workload>,
@@ -214,7 +214,7 @@ fn of_rows(
     ROWS.into_iter().map(layout).collect()
 }
 
-/// Returns the one layout of a world in which these faults strike three busy nodes all the time.
+/// Returns the only layout of a world in which these faults constantly strike three busy nodes.
 fn storm(faults: &[Kind], cores: Option<u16>) -> Vec<Asked> {
     vec![Asked {
         faults: faults.to_vec(),

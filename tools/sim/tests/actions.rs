@@ -9,7 +9,7 @@ use crate::seeds::{check, options};
 /// The number of seeds within which each action must occur.
 const TRIES: u64 = 30;
 
-/// Among these promises is that health reports are truthful: writes succeed while `status` says healthy or
+/// The guarantees include truthful health reports: writes must succeed while `status` says healthy or
 /// `/ready` answers 200.
 #[test]
 fn every_action_happens_and_breaks_no_promise() {

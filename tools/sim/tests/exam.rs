@@ -5,8 +5,8 @@ use std::thread;
 
 use sim::exam::{candidates, sit};
 
-/// The most seeds that are searched for one bug. Only a rare bug whose known seed has shifted needs
-/// many.
+/// The most seeds that are searched for one bug. Many seeds are needed only if a bug shows rarely and
+/// its known seed no longer catches it.
 const SEEDS_MAX: u64 = 1_000;
 const CANDIDATES_MIN: usize = 130;
 

@@ -12,8 +12,8 @@ use crate::seeds::options;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Returns, for each cluster, the round-trip time to a majority from its leader and from its best
-/// site.
+/// Returns two round-trip times to a majority for each cluster: from the current leader, and from the
+/// best possible site.
 fn commit_times(world: &World) -> Vec<(u64, u64)> {
     let map = &world.plan.asked.topology;
     let of_cluster = |cluster: usize| {

@@ -122,9 +122,10 @@ fn what_is_corrupted_in_running_logs_is_repaired() {
     assert!(repaired > struck / 4 && covered > 0, "{summary}");
 }
 
-/// Nodes join, leave and replace each other under new ids, and groups move, during many faults: the
-/// final members of a group have its committed entries, and removed nodes that return with an old
-/// disk do no harm.
+/// Nodes with new ids join and replace others, nodes leave, and groups move, all during many faults.
+///
+/// The final members of a group must have its committed entries. A removed node that returns with its
+/// old disk must do no harm.
 #[test]
 fn nodes_come_and_go_under_new_ids() {
     let mut redrawn = 0;

@@ -24,7 +24,7 @@ fn erasures_hold_in_every_world_with_backups() {
     run_until_all_happened("--world backups --with erasures", 11, &actions);
 }
 
-/// A chain happens completely or not at all, and a refused payment neither has happened nor happens later.
+/// A chain is booked completely or not at all. A refused payment was not booked before, and is not booked later.
 #[test]
 #[ignore = "slow"]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {

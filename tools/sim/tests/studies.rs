@@ -1,4 +1,4 @@
-//! Tests the bounds that the studies show, at sizes that are quick.
+//! Runs the studies at small sizes, and checks that their figures stay within bounds.
 
 use sim::atlas::topology;
 use sim::plan::Planted;

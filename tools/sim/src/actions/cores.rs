@@ -1,7 +1,7 @@
 //! The operator restarts single nodes with another number of cores.
 //!
-//! The production code copies the logs. The renaming of files, which needs a file system, is replaced by
-//! handing each group's files to its new core.
+//! The logs are copied by the production code. Production also renames files, but the simulator has no
+//! file system, so it hands each group's files to the group's new core instead.
 
 use net::placement::core_of;
 use shard::recovery::core_change::{CoreChange, CoreChangeError};
@@ -15,8 +15,7 @@ use crate::verdict::Broken;
 use crate::world::{self, World};
 
 pub(crate) const CORES_MAX: u16 = 4;
-/// The share of the drawn faults that are replaced by a change of a node's number of cores, in
-/// permille.
+/// The probability that a change of a node's number of cores replaces a fault that was drawn, in permille.
 const ODDS: u64 = 250;
 
 impl World {
@@ -33,7 +32,7 @@ impl World {
         true
     }
 
-    /// Sets a random number of cores for a node's next start, if the run has changes of cores.
+    /// Sets a random number of cores for a node's next start, if the run allows that number to change.
     pub(crate) fn draw_cores(&mut self, node: usize) {
         if self.plan.has(Trait::Cores) {
             self.nodes[node].flags.cores = Some(1 + self.random.below(CORES_MAX.into()) as u16);
@@ -54,7 +53,7 @@ impl World {
         // Copying the logs takes no simulated time.
         disks.iter().for_each(|disk| disk.set_latency_ns(0, 0));
         let open = |disks: &[MemoryDisk], core: u16| {
-            // This incarnation number belongs to no process, so the keys of the new logs get a unique salt.
+            // No process has this incarnation number, so the keys of the new logs get a unique salt.
             let device = disks[usize::from(core)]
                 .device()
                 .with_keys(log_keys(plan, !incarnation));
@@ -100,7 +99,7 @@ impl World {
         *self.faults.entry("change-cores").or_default() += 1;
     }
 
-    /// Adds or removes disks of a stopped node, before it gets a whole data folder with this many cores.
+    /// Gives a stopped node one disk per core, so that it can receive a whole data folder with this many cores.
     pub(crate) fn fit_disks(&mut self, number: usize, cores: usize) {
         if self.nodes[number].disks.len() != cores {
             self.forget_silent_corruption(number);

@@ -1,7 +1,7 @@
 //! Actions after which a cluster must repair itself: moved folders, lost disks and damaged chapters
 //! (immutable files of a group's state).
 //!
-//! Each begins only in a cluster without other damage and keeps a good copy of every committed
+//! An action begins only in a cluster without other damage. It leaves a good copy of every committed
 //! entry, so nothing may be lost. Faults of processes, networks and clocks continue meanwhile.
 
 use std::collections::BTreeMap;
@@ -18,8 +18,9 @@ use crate::sealed_judges;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The number of election timeouts, each counted as at least a second, after which the operator
-/// accepts a loss again if the cluster has not recovered. Comparing the logs takes four of them.
+/// The operator accepts a loss again if the cluster has not recovered after this many election timeouts.
+///
+/// Each timeout counts as at least a second. The nodes need four timeouts to compare their logs.
 const REPEAT_TIMEOUTS: u64 = 8;
 
 /// The state of a cluster that has not recovered from an action yet.
@@ -31,14 +32,14 @@ pub(super) enum Repair {
     Founding,
     /// The operator accepts the loss on `node`, and last did so at the time `at`.
     Accepting { node: usize, at: u64 },
-    /// These nodes get new disks next, each when the one before has recovered.
+    /// These nodes get new disks next, one at a time. Each waits until the previous node has recovered.
     Replacing(Vec<usize>),
     /// The node runs on a copy of its folder, and this is the original.
     StandingIn(Original),
 }
 
 impl World {
-    /// Moves the folders of the node, and of a random choice of the others.
+    /// Moves the folder of this node, and the folders of some random other nodes, to other disks.
     pub(super) fn move_folders(&mut self, node: usize) -> bool {
         if !self.is_undamaged(node) {
             return false;
@@ -114,7 +115,7 @@ impl World {
         self.is_undamaged(node) && self.begin_repair(node, Repair::Replacing(members))
     }
 
-    /// Does what the operator has to do next, and ends the repairs of clusters that have recovered.
+    /// Takes the operator's next step in each repair, and ends the repairs of clusters that have recovered.
     pub(super) fn step_repairs(&mut self) {
         for (cluster, mut repair) in std::mem::take(&mut self.actions.repairs) {
             // The margin allows for an election, because the replicas may recover their data before
@@ -164,7 +165,7 @@ impl World {
         }
     }
 
-    /// Forgets the repair of a cluster whose disks have all been put back to an earlier state.
+    /// Forgets the repair of a cluster whose disks have all been rolled back to an earlier state.
     pub(crate) fn cancel_repair(&mut self, cluster: usize) {
         self.actions.repairs.remove(&cluster);
         for node in self.nodes.iter_mut().filter(|node| node.cluster == cluster) {
@@ -172,7 +173,7 @@ impl World {
         }
     }
 
-    /// Replaces the disks of the next node, as soon as the others can do without it.
+    /// Replaces the disks of the next node, as soon as the cluster can tolerate the loss of that node's data.
     fn replace_next(&mut self, left: &mut Vec<usize>) {
         let Some(&node) = left.last() else { return };
         let cluster = self.nodes[node].cluster;
@@ -227,7 +228,7 @@ impl World {
         !self.scattered.contains(&cluster) && self.nodes_of(cluster).into_iter().all(is_well)
     }
 
-    /// Returns the longest election timeout in a cluster, and at least a second. Nodes raise their
+    /// Returns the longest election timeout in a cluster, but at least one second. Nodes raise their
     /// timeouts when they measure long round trips.
     pub(crate) fn election_timeout(&self, cluster: usize) -> u64 {
         let replicas = self.nodes_of(cluster).into_iter().flat_map(Node::replicas);
@@ -245,7 +246,7 @@ impl World {
             && cores.all(|core| !core.shard.faults().iter().any(is_chapter))
     }
 
-    /// Returns whether the node may lead all groups, and durably has all their committed entries.
+    /// Returns whether the node is a voter in every group, and durably has all committed entries of those groups.
     fn has_everything(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         let has_group = |group| {

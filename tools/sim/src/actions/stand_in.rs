@@ -1,7 +1,7 @@
 //! Runs a node on a copy of its folder for a while, and then starts it on the original folder again.
 //!
-//! The original then lacks entries that were acknowledged under its node's number, although its disk
-//! shows no sign of a loss. The leader must send it those entries again.
+//! The original folder then lacks entries that the node has acknowledged, although its disk shows no
+//! sign of a loss. The leader must send it those entries again.
 
 use raft::effects::Role;
 use wal::archive::memory::MemoryStore;
@@ -14,8 +14,8 @@ use crate::node::Ending;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The time without faults within which a leader must notice that a node lacks entries after
-/// returning to its original folder.
+/// The deadline for a leader to notice that a node lacks entries after the node has returned to its
+/// original folder. It applies only while no faults are active.
 const NOTICE_NS: u64 = 3 * SECOND;
 
 /// A node's folder as it was when the copy was made.
@@ -24,8 +24,7 @@ pub(super) struct Original {
     node: usize,
     disks: Vec<MemoryDisk>,
     stores: Vec<MemoryStore>,
-    /// The earliest time at which the node returns to this folder, as long as faults are being
-    /// injected.
+    /// While faults are being injected, the node does not return to this folder before this time.
     returns_at: u64,
 }
 
@@ -55,9 +54,11 @@ impl World {
         self.begin_repair(node, Repair::StandingIn(original))
     }
 
-    /// Moves a node from the copy back to its original folder, if that is due and no vote or entry
-    /// depends on the copy alone. If the quorums have changed and tolerate no damaged node, the
-    /// node keeps the copy instead. Returns whether the action has ended.
+    /// Moves a node from the copy back to its original folder, once that is due and no vote or entry
+    /// exists only in the copy.
+    ///
+    /// If the quorums have changed and tolerate no damaged node, the node keeps the copy instead.
+    /// Returns whether the action has ended.
     pub(super) fn put_back(&mut self, original: &Original) -> bool {
         let node = original.node;
         if self.now < original.returns_at && !self.is_calm || !self.is_dispensable(node) {
@@ -75,8 +76,7 @@ impl World {
         self.actions.returned.insert(node, self.now + NOTICE_NS);
         if self.is_calm {
             self.later(1, Undo::Restart(node));
-            // Pausing a follower keeps the returning node from learning from its peers that it is
-            // behind.
+            // A follower is paused, so that the returning node cannot learn from its peers that it is behind.
             let members = self.nodes[node].members.clone();
             let peer = self.random.pick(&members);
             let follows = (self.nodes[peer].replicas()).all(|one| one.raft.role() != Role::Leader);
@@ -96,7 +96,7 @@ impl World {
         true
     }
 
-    /// Resumes the check of the leaders' match indexes, once they have had time to correct them.
+    /// Resumes the check of the leaders' match indexes, once the leaders have had time to correct those indexes.
     pub(super) fn step_stand_ins(&mut self) {
         let (now, nodes) = (self.now, &self.nodes);
         for (node, until) in &mut self.actions.returned {

@@ -1,5 +1,7 @@
-//! A second process with a node's number, and the check that it never joins the cluster. It runs on a copy of the
-//! node's folder, or belongs to a separately founded cluster with the same number.
+//! Starts a second process with an existing node's id, and checks that it never joins the cluster.
+//!
+//! The process either runs on a copy of the node's folder, or belongs to a separately founded cluster
+//! with the same cluster number.
 
 use machine::ids::Time;
 use shard::metrics::report::CoreReport;
@@ -11,11 +13,12 @@ use crate::transport;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The first incarnation number of copies. No regular process of a node reaches it.
+/// The first incarnation number of processes that run on a copied folder. Regular processes never reach this number.
 const INCARNATIONS: u64 = 1 << 40;
 
-/// The second process of a node, whose event loop runs once in each step. A copy runs on a client's machine. A node
-/// of another cluster runs on the machine of the stopped node.
+/// The second process of a node. Its event loop runs once in each step of the actions.
+///
+/// A copy of the node runs on a client's machine. A node of another cluster runs on the stopped node's machine.
 pub(super) struct Twin {
     node: Node,
     original: usize,

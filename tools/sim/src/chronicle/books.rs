@@ -1,4 +1,4 @@
-//! The state of a ledger after each of its entries, against which restores are checked.
+//! Records the state of a ledger after each of its entries. Restores are checked against these states.
 
 use std::collections::BTreeMap;
 
@@ -36,9 +36,10 @@ impl Books {
         self.audit.timestamp.get()
     }
 
-    /// Returns whether the entry has certainly begun at or before the ledger time `time`. After an
-    /// entry that assigns no timestamp, such as the abort of an unknown transaction, the ledger's
-    /// clock is one nanosecond before that entry's start.
+    /// Returns whether the entry certainly began at or before the ledger time `time`.
+    ///
+    /// Some entries assign no timestamp, such as the abort of an unknown transaction. After such an
+    /// entry, the ledger's clock shows one nanosecond before the entry's start.
     pub(crate) fn has_begun_by(&self, time: u64) -> bool {
         self.time() + u64::from(!self.has_booked) <= time
     }
@@ -60,7 +61,8 @@ impl Chronicle {
         )
     }
 
-    /// Records a ledger that has just applied this entry, unless another replica applied it first.
+    /// Records the state of a ledger that has just applied this entry, unless another replica applied
+    /// the entry first.
     pub(super) fn note_books(&self, scope: Scope, index: Index, ledger: &Ledger) {
         let inner = &mut *self.0.borrow_mut();
         let all = inner.books.entry(scope).or_default();

@@ -1,9 +1,9 @@
 //! The *twin* of a group is a reference ledger that applies the same entries and keeps its whole
 //! history in memory.
 //!
-//! A replica that moves old history out of memory must give the twin's replies and have its
-//! digests. The other checkers read the twin, because a replica cannot read its old history without
-//! waiting.
+//! A replica that moves old history out of memory must give the same replies and have the same digests
+//! as the twin. The other checkers read the twin, because a replica would have to wait for the disk to
+//! read its old history.
 
 use std::fmt;
 
@@ -25,7 +25,7 @@ use crate::verdict::{Broken, Scope};
 #[derive(Clone)]
 struct TwinEntry {
     index: Index,
-    /// The entry's client, or `None` for the entry with which a restore ends.
+    /// The entry's client, or `None` for the final entry that a restore adds.
     requester: Option<Asker>,
     level: u8,
     time: u64,
@@ -33,7 +33,7 @@ struct TwinEntry {
     payload: Vec<u8>,
 }
 
-/// Everything from which a group's empty state machine is made.
+/// The parameters that are needed to create a group's empty state machine.
 #[derive(Clone, Copy)]
 pub(super) struct TwinSetup {
     pub(super) group: u64,
@@ -46,7 +46,7 @@ pub(super) struct TwinSetup {
 pub(super) struct Twin {
     origin: TwinSetup,
     machine: Machine,
-    /// The parent's snapshot with which the group has begun, if it was split off another.
+    /// The snapshot of the parent group from which this group started, if a split created it.
     base: Option<Vec<u8>>,
     /// The entries that the group has inherited from earlier clusters through restores.
     inherited: Vec<TwinEntry>,
@@ -93,7 +93,7 @@ impl Twin {
             .map_or(0, |own| own.splits().len())
     }
 
-    /// Returns the twin of the group that the entry at this index has split off.
+    /// Returns the twin of the new group, if the entry at this index has split this group.
     fn child_at(&mut self, index: Index) -> Option<Self> {
         let (kept, mut base) = (self.machine.kept_mut()?, Vec::new());
         let group = kept.hooks().placement.ownership()?.child_at(index)?;
@@ -156,7 +156,7 @@ impl Twin {
 }
 
 impl Chronicle {
-    /// Creates a group's reference ledger, unless it has one that has already applied entries.
+    /// Creates a group's reference ledger, unless the group already has a reference ledger that has applied entries.
     pub(super) fn add_twin(&self, scope: Scope, origin: TwinSetup) {
         let twins = &mut self.0.borrow_mut().twins;
         if twins
@@ -234,7 +234,7 @@ impl Chronicle {
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {
             twin.machine.query(operation, payload, &mut own);
             let is_true = match machine::caller::split(operation, payload).1 {
-                // The twin has no old history, and so finds transfers that the replica leaves out.
+                // The twin keeps all transfers in memory, and so finds some that the replica leaves out.
                 LOOKUP_LOCAL_TRANSFERS => {
                     let mut all = own.chunks(size_of::<Transfer>());
                     (reply.chunks(size_of::<Transfer>())).all(|row| all.any(|one| one == row))

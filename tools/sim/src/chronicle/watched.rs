@@ -20,8 +20,8 @@ use crate::machine::{Machine, Model};
 use crate::traits::Trait;
 use crate::verdict::Scope;
 
-/// The cost in rows that a slow step of a read reports. It uses up the read's time slice and pauses
-/// reads for about a millisecond, as a wait for the disk would.
+/// The cost, in rows, that a slow step of a read reports to the shard. This cost uses up the read's
+/// time slice and pauses reads for about a millisecond, as a wait for the disk would.
 const SLOW_STEP_ROWS: usize = 200_000;
 
 /// A bug that the exam (the simulator's mutation test) can plant in the state machine.
@@ -53,7 +53,7 @@ pub struct Watched {
     flaw: Flaw,
     /// The memory that `Flaw::Keeps` has leaked.
     kept: Vec<u8>,
-    /// True if every step of a read is slow, so that entries are applied between its slices.
+    /// True if every step of a read is slow, so that entries are applied between the read's steps.
     reads_slowly: bool,
     /// True if the state of the ledger after each entry is recorded.
     notes_books: bool,

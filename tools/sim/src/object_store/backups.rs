@@ -9,7 +9,7 @@ use super::{SECOND, SimObjectStore};
 use crate::clock::{NodeClock, WALL_START_NS};
 
 impl SimObjectStore {
-    /// Prepares the store for a backup with this retention. Its clock then shows the Unix time.
+    /// Prepares the store for a backup with this retention. The store's clock then shows the Unix time.
     pub(crate) fn for_backup(self, policy: Policy) -> Self {
         let mut inner = self.0.borrow_mut();
         (inner.policy, inner.epoch) = (policy, WALL_START_NS);
@@ -22,7 +22,7 @@ impl SimObjectStore {
         self.0.borrow().policy
     }
 
-    /// Begins a turn of a thread that may apply retention. Returns its monotonic and its Unix time.
+    /// Begins a turn of a thread that may apply retention. Returns the thread's monotonic time and Unix time.
     pub(crate) fn begin_turn(&self, clock: &NodeClock, now: u64) -> (u64, u64) {
         self.set_now(now);
         let (clock, mut inner) = (clock.at(now), self.0.borrow_mut());
@@ -47,8 +47,10 @@ impl SimObjectStore {
         Vec::from_iter(names.filter_map(|name| StateName::parse(group, name)))
     }
 
-    /// Records a group's last stored entry if the store has neither a restore point nor a stored
-    /// snapshot of the group. No backup needs that log yet, so it may expire by its age alone.
+    /// Records a group's last stored entry as predating the backup. It does so only while the store has
+    /// no restore point and no snapshot of the group.
+    ///
+    /// No backup needs the log up to that entry, so that log may expire by its age alone.
     pub(super) fn note_if_before_backup(&self, group: u64, last: u64) {
         let expires = !matches!(self.policy(), Policy::Keep);
         if expires && self.states(group).is_empty() && self.restore_points().is_empty() {

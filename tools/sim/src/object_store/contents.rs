@@ -1,5 +1,5 @@
 //! Determines which files of old history (past transfers that have left memory) an object store really
-//! has, by decoding its objects with the encryption keys that still exist.
+//! has. It decodes the objects with the encryption keys that still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::{Inner, KeyRing, SimObjectStore};
 /// A file of old history, as its group and its number.
 pub(crate) type File = (u64, u64);
 
-/// A file together with the hash of its content in one copy. That content may be wrong.
+/// A file, and the hash of the content of one of its copies. That content may be corrupt.
 pub(crate) type Version = (File, u64);
 
 /// Returns the file of old history that an object holds. No simulated file has a second block.
@@ -52,12 +52,14 @@ fn decode(object: &[u8]) -> Option<Content> {
 
 impl Inner {
     /// Returns the file and the content hash of each object that is intact and can be decrypted.
-    /// The copies of a file must be in ascending order, and the last readable one counts.
+    ///
+    /// If a file has several copies, `objects` must list them by ascending copy number, and the last
+    /// readable copy counts.
     fn versions(&mut self, objects: &[(File, Bytes)]) -> BTreeSet<Version> {
         self.versions_with(objects, &BTreeMap::new())
     }
 
-    /// Acts as [`Self::versions`], and also takes rewrapped keys from the objects `more`.
+    /// Works like [`Self::versions`], but also tries the rewrapped keys that are stored in the objects `more`.
     fn versions_with(
         &mut self,
         objects: &[(File, Bytes)],
@@ -100,7 +102,7 @@ impl SimObjectStore {
         names.map(str::to_owned).collect()
     }
 
-    /// Returns the index up to which the store has segments with all of a group's entries.
+    /// Returns the highest index up to which the store's segments cover a group's log without a gap.
     pub(crate) fn unbroken_log_end(&self, group: u64) -> u64 {
         let (inner, prefix) = (self.0.borrow(), format!("v1/{group:016x}/segments/"));
         let ranges = inner.store.objects().filter_map(|(name, _)| {
@@ -116,7 +118,7 @@ impl SimObjectStore {
         )
     }
 
-    /// Describes the objects of a file for the report of a failure: the hash of each, if it is intact.
+    /// Describes the objects of a file for a failure report. Each intact object is shown with its hash.
     pub(crate) fn describe_copies(&self, file: File) -> String {
         let inner = &mut *self.0.borrow_mut();
         let objects = inner
@@ -140,8 +142,8 @@ impl SimObjectStore {
         inner.versions(&files(inner.store.objects()))
     }
 
-    /// Returns the files that the node with this number has read from the store since this time, as
-    /// they were at its last read.
+    /// Returns the files that this node has read from the store since the time `since`. Each file has
+    /// the content that it had when the node last read it.
     pub(crate) fn read_by(&self, node: usize, since: u64) -> BTreeSet<Version> {
         let inner = &mut *self.0.borrow_mut();
         let reads = inner.losses().reads.iter();
@@ -153,7 +155,7 @@ impl SimObjectStore {
         inner.versions_with(&own, &hidden)
     }
 
-    /// Returns the files of the intact objects that nodes have deleted since the last call.
+    /// Returns the files that nodes have deleted from the store since the last call. Only intact objects count.
     pub(crate) fn take_deleted(&self) -> BTreeSet<Version> {
         let inner = &mut *self.0.borrow_mut();
         let deleted = std::mem::take(&mut inner.losses().deleted);
@@ -166,8 +168,8 @@ impl SimObjectStore {
         self.0.borrow_mut().losses().changed.take()
     }
 
-    /// Returns the name of any intact object that the existing keys cannot decrypt. Spare copies of
-    /// a file that is readable from another object are ignored.
+    /// Returns the name of any intact object that the existing keys cannot decrypt. An object is
+    /// ignored if another copy of the same file is readable.
     pub(crate) fn closed_to_keys(&self) -> Option<String> {
         let readable = BTreeSet::from_iter(self.readable().into_iter().map(|(file, _)| file));
         let Inner { store, losses, .. } = &mut *self.0.borrow_mut();

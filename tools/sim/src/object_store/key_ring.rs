@@ -1,7 +1,7 @@
 //! The operator's key file in worlds that rotate keys. All stores of such a world share it.
 //!
-//! The operator's keys are numbered. A wrapped key names the key that wrapped it, and the number from
-//! which the data key is derived.
+//! The operator's keys are numbered. A wrapped data key consists of two numbers: that of the operator's
+//! key that wrapped it, and the one from which the data key is derived.
 
 use std::ops::RangeInclusive;
 
@@ -38,7 +38,7 @@ impl KeyRing {
         self.held = *self.held.start()..=*self.held.end() + 1;
     }
 
-    /// Returns the provider that remains when the older keys are destroyed.
+    /// Returns the provider as it would be after all keys but the newest were destroyed.
     pub(crate) const fn newest_only(&self) -> Self {
         Self {
             issued: self.issued,

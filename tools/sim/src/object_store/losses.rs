@@ -1,10 +1,11 @@
-//! The faults by which a store loses what it has acknowledged, and the records that the checker of such
-//! a store needs.
+//! The faults that make an object store lose objects that it has acknowledged, and the records that are
+//! needed to check such runs.
 //!
-//! - A hidden object is missing until it is revealed, unless its name was taken meanwhile.
+//! - A hidden object is missing until it is revealed. If another object has taken its name meanwhile,
+//!   it does not come back.
 //! - An unmounted store returns errors to the connections that have used it before, as a store in a
-//!   folder does in production. To new connections it is an empty store, whose objects vanish at the
-//!   next mount.
+//!   folder does in production. New connections see an empty store instead, and what they write
+//!   vanishes at the next mount.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,18 +21,21 @@ use cold::store::{Outcome, StoreError, Task};
 use super::contents::{Decoded, file_of};
 use super::{Inner, KeyRing, MILLISECOND, SimObjectStore};
 
-/// The longest time from a node's read of a stored file until the checker sees that the node has deleted its local
-/// copy. If a second read within this time finds the object changed or missing, the checker keeps its record of the
-/// first read. The second read may have come after the deletion, or may concern another part of the file.
+/// The checker notices within this time that a node has deleted its local copy of a file after reading
+/// the store's copy.
+///
+/// If a second read within this time finds the object changed or missing, the checker keeps its record of the first
+/// read. The second read may have come after the deletion, or may concern another part of the file.
 const JUDGED_WITHIN_NS: u64 = 200 * MILLISECOND;
 
-/// The part of a store that exists only if it may lose objects.
+/// The additional state of a store that may lose objects.
 pub(super) struct Losses {
     pub(super) keys: Rc<RefCell<KeyRing>>,
     pub(super) hidden: BTreeMap<String, Bytes>,
     /// The real store, while an empty store stands in for it.
     pub(super) unmounted: Option<Memory>,
-    /// The time of each node's last read of each object of old history, and the object at that time.
+    /// For each node and object of old history, the time of the node's last read and the object's
+    /// content at that time.
     pub(super) reads: BTreeMap<(usize, String), (u64, Bytes)>,
     /// The objects of old history that were deleted since the checker last looked.
     pub(super) deleted: Vec<(String, Bytes)>,
@@ -115,7 +119,7 @@ impl Inner {
     }
 }
 
-/// Unwraps an object's key. Like the production client, it then tries the key's rewrapped forms.
+/// Unwraps an object's key. If that fails, it tries the key's rewrapped forms, as the production client does.
 pub(super) fn open_key(
     store: &Memory,
     keys: &mut KeyRing,
@@ -174,7 +178,7 @@ impl SimObjectStore {
         result
     }
 
-    /// Discards the requests of dead processes that are still in flight.
+    /// Discards the requests that dead processes still have in flight.
     pub(crate) fn drop_late_tasks(&self) {
         self.0.borrow_mut().late.clear();
     }

@@ -1,4 +1,4 @@
-//! The connections through which restores read a store. They note any attempt to change it.
+//! The connections through which restores read a store. They record any attempt to change the store.
 
 use backup::runner::{Runner, Store};
 use cold::store::{Busy, Ended, ObjectStore, Task};
@@ -8,7 +8,7 @@ use super::{SimObjectStore, Way};
 /// A connection that is meant only for reads.
 pub(crate) struct Reader {
     way: Way,
-    /// The answers of a checker's connection, which has neither delays nor faults.
+    /// The queued answers, if this is a checker's connection. Such a connection has neither delays nor faults.
     instant: Option<Vec<Ended>>,
 }
 
@@ -55,7 +55,8 @@ impl SimObjectStore {
         self.run_at_once(false, procedure)
     }
 
-    /// Acts as [`Self::inspect`] for a procedure that stores objects, in a world without trial restores.
+    /// Works like [`Self::inspect`], but the procedure may store objects. Worlds with trial restores
+    /// must not use it, because they check that no reader writes.
     pub(crate) fn amend<T>(&self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
         self.run_at_once(self.is_encrypted(), procedure)
     }

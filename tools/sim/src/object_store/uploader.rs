@@ -1,8 +1,8 @@
 //! The production [`Uploader`] of a node that makes backups, and the clients by which its cores
 //! reach it.
 //!
-//! In production the uploader has a thread, and the cores reach it through channels. Here it takes
-//! turns of its own, and the answers wait in one inbox for each core.
+//! In production the uploader has a thread, and the cores reach it through channels. Here the simulator schedules the
+//! uploader's turns separately from the cores', and the answers wait in one inbox for each core.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::chance::Chance;
 use crate::clock::NodeClock;
 use crate::node::Node;
 
-/// The answers that wait for one core, and the number of its uploads that have none yet.
+/// The answers that wait for one core, and the number of that core's uploads that are still unanswered.
 #[derive(Default)]
 struct Inbox {
     uploads: Vec<UploadResult>,
@@ -36,7 +36,7 @@ struct Thread {
     previous: Option<SimObjectStore>,
     uploader: Uploader<Way>,
     expectation: Expectation,
-    /// The Unix time in seconds since which the store refuses some work, and the cause.
+    /// The Unix time in seconds since which the store has been refusing some requests, and the cause.
     refusal: Option<(u64, Arc<str>)>,
     chance: Chance,
     inboxes: Vec<Inbox>,
@@ -82,13 +82,13 @@ impl NodeUploader {
     }
 
     /// Returns the facts by which the node recognises its own object store. The thread that makes
-    /// restore points shares them.
+    /// restore points uses the same facts.
     pub(crate) fn expectation(&self) -> Expectation {
         self.0.borrow().expectation.clone()
     }
 
-    /// Returns the object store and the ownership (cluster number or identity) that the process has
-    /// found in it, as the node's data folder records them.
+    /// Returns the object store and its owner (a cluster number or an identity), as the process has
+    /// found them and as the node's data folder records them.
     pub(crate) fn record(&self) -> Option<(SimObjectStore, Found)> {
         let thread = self.0.borrow();
         let found = thread.expectation.remembered();
@@ -156,7 +156,7 @@ impl Thread {
     }
 }
 
-/// The uploader as the core with this number sees it.
+/// One core's handle to the uploader. The second field is the number of the core.
 struct CoreClient(NodeUploader, usize);
 
 impl CoreClient {

@@ -1,8 +1,8 @@
-//! The simulated operator of a cluster with a *pool*: a set of nodes, of which each group uses only
-//! some.
+//! The simulated operator of a cluster with a *pool*. A pool is a set of nodes, and each group has
+//! replicas on only some of them.
 //!
-//! - The production code chooses the voters. The operator also moves single groups to random nodes,
-//!   so that groups often return to a node that has just given them up.
+//! - The production code chooses the voters. The operator also moves single groups to random nodes, so
+//!   that a group often returns to a node that it has just left.
 //! - A change may begin before the previous one is complete.
 
 use std::sync::Arc;
@@ -35,8 +35,7 @@ impl World {
             target.voters.extend(newcomer);
         }
         match kind {
-            // The pool keeps at least one node more than a group has replicas, so that groups can still
-            // move.
+            // The pool keeps more nodes than a group has replicas, so that groups can still move.
             Kind::RemoveNode | Kind::ReplaceNode
                 if target.voters.len() > usize::from(*copies) + 1 =>
             {
@@ -154,7 +153,7 @@ impl World {
         true
     }
 
-    /// Starts a node as one that was formatted with `--join`, once its cluster has a pool.
+    /// If the node's cluster has a pool, makes the starting node behave as if it were formatted with `--join`.
     pub(crate) fn join_pool(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         if self.rosters.assignments.contains_key(&node.cluster) && self.rosters.done >= node.groups
@@ -166,7 +165,7 @@ impl World {
         }
     }
 
-    /// Checks that a node of the pool keeps no data of a group of which it is not a member.
+    /// Checks that a node of the pool keeps no data for any group that it is not a member of.
     pub(crate) fn judge_vacancy(&self, node: &Node, scope: Scope) -> Option<Broken> {
         let assignment = self.rosters.assignments.get(&scope.cluster)?;
         let (shard, replica) = (node.shard_of(scope.group)?, node.replica(scope)?);

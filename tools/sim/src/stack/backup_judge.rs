@@ -1,12 +1,13 @@
 //! Checks the backups against the applied log.
 //!
-//! - Every restore point can be restored as soon as it is stored, and for as long as retention
-//!   keeps its time. So can every time that the catalog has listed.
-//! - A restored group equals the original group after one of its entries. No entry up to that one has its
-//!   first timestamp after the restored time, and every later change has its last timestamp after it. Only a
-//!   change in an idle group, which a slow clock dated before an existing restore point, may be missing.
-//! - After a restore, a payment within the cluster is either absent, or complete once the resolvers
-//!   have finished its transaction.
+//! - Every restore point can be restored as soon as it is stored, and for as long as retention keeps
+//!   its time. The same holds for every time that the backup's catalog has listed as restorable.
+//! - A restored group equals the original group after one of its entries. Every restored entry began at
+//!   or before the restored time, and every change that is left out ended after that time. There is one
+//!   exception. If a group was idle, its slow clock may date a new change before an existing restore
+//!   point, and that change may be missing.
+//! - After a restore, a payment within the cluster is either absent or, once the resolvers have
+//!   finished its transaction, complete.
 //! - A restore only reads the store.
 //! - After the faults have ended, the backup catches up with every change.
 //!
@@ -38,17 +39,18 @@ use crate::world::World;
 
 /// The maximum difference between the first and the last timestamp of one entry.
 const ENTRY_NS: u64 = MILLISECOND / 10;
-/// On average, a store is audited in one of this many turns of the operator.
+/// On average, the operator audits a store once in this many of its turns.
 const AUDIT_ONE_IN: u64 = 25;
-/// The longest time for which a backup may make no progress, which means uploading more changes or
-/// storing a restore point that has them all. A request to the store may back off for half of this
-/// time.
+/// The longest time for which a backup may make no progress.
+///
+/// Progress means uploading more changes, or storing a restore point that has all changes. A request to
+/// the store may back off for half of this time.
 const RESUMED_NS: u64 = 60 * SECOND;
 
 const KEPT: &str = "kept times can be restored";
 const EXACT: &str = "a restore is exact";
 
-/// Returns the violation of a promise about a cluster's backup.
+/// Builds the violation for a broken guarantee about a cluster's backup.
 pub(super) fn broken(promise: &str, cluster: usize, how: impl Display) -> Broken {
     Broken::Panicked(format!("{promise}: cluster {cluster}: {how}"))
 }
@@ -93,8 +95,8 @@ impl Stack {
         Ok(())
     }
 
-    /// Checks that the backup's catalog still lists every time that was restorable and has not
-    /// expired. Then restores the oldest such time, and a random listed one.
+    /// Checks that the backup's catalog still lists every time that was restorable and has not expired.
+    /// Then restores the oldest such time, and a random time that the catalog lists.
     fn audit(&mut self, world: &World, cluster: usize) -> Result<(), Broken> {
         let (store, periods) = (world.backup_of(cluster), world.periods(cluster)?);
         let promised = self.backups.0.entry(cluster).or_default();
@@ -159,8 +161,8 @@ impl Stack {
 }
 
 impl World {
-    /// Checks that a restored ledger with old history on disk has the same history as the in-memory
-    /// reference ledger, and replaces it by that reference.
+    /// Checks that a restored ledger, whose old history is on disk, has the same history as the
+    /// in-memory reference ledger. Then replaces the restored ledger by the reference ledger.
     fn replace_by_twin(
         &self,
         scope: Scope,
@@ -209,8 +211,8 @@ impl World {
         Ok(self.time_within(&self.periods(cluster)?, cluster, chance))
     }
 
-    /// Returns a time within one of these periods. It is near an entry, because wrong clocks can make
-    /// a period consist mostly of times at which nothing happened.
+    /// Returns a time within one of these periods. The time is chosen near an entry, because wrong
+    /// clocks can make a period consist mostly of times at which nothing happened.
     fn time_within(&self, periods: &[Period], cluster: usize, chance: &mut Chance) -> u64 {
         let Period { first, last, .. } = chance.pick(periods);
         let group = chance.below(self.nodes_of(cluster)[0].groups);
@@ -226,8 +228,10 @@ impl World {
             .clamp(first, last)
     }
 
-    /// Checks that the store has the objects of a restore point, and that each group's log, up to the
-    /// barrier entry that the point lists, contains every change up to the point's time.
+    /// Checks that the store has the objects of a restore point.
+    ///
+    /// Also checks that each group's log contains every change up to the point's time, at or before
+    /// the barrier entry that the point lists for that group.
     fn judge_restore_point(&self, cluster: usize, time: u64) -> Result<(), Broken> {
         let store = self.backup_of(cluster);
         let route = store.inspect(async |store| catalog::route(store, Some(time)).await);
@@ -271,9 +275,10 @@ impl World {
         Ok(())
     }
 
-    /// Returns a lower bound on the simulated time at which the maker of a restore point read the idle
-    /// groups. By then, all log entries that the restore point lists as barriers were applied, and some
-    /// group's clock had reached the restore point's time.
+    /// Returns the earliest simulated time at which the maker of a restore point can have read the idle groups.
+    ///
+    /// Two things must have happened by then. All barrier entries that the restore point lists were
+    /// applied, and some group's clock had reached the restore point's time.
     fn made_at(&self, cluster: usize, restore_point: &StoredMoment) -> u64 {
         let (mut marked_at, mut reached_at) = (0, u64::MAX);
         for (group, barrier) in (0..).zip(restore_point.marks()) {

@@ -14,33 +14,36 @@ use crate::stack::worlds::DECIDER_SITE;
 use crate::topology::{Cluster, Topology};
 use crate::verdict::Scope;
 
-/// The number of accounts in each ledger. The first lends without a limit, and the others may not
-/// be overdrawn.
+/// The number of accounts in each ledger. The first account lends without a limit, and the others may
+/// not be overdrawn.
 pub(super) const ACCOUNTS: u64 = 4;
 /// Other regions may debit the accounts whose number is below this constant.
 const OPEN_ACCOUNTS: u64 = 2;
-/// The number of groups in a region that have accounts which other regions may debit. It limits the
-/// size of the region map.
+/// The number of groups per region in which other regions may debit accounts. A small number keeps the
+/// region map small.
 const OPEN_GROUPS: u64 = 4;
-/// The number of the account that receives payments, and is occasionally emptied and closed for a
-/// second.
+/// The number of an account that receives payments, and that is occasionally emptied and closed for a second.
 pub(super) const CLOSED_ACCOUNT: u64 = ACCOUNTS - 1;
-/// The number of the suspense account, which each ledger has in worlds with backups. For each of up
-/// to three regions, the ledger then also has one account for debts to that region and one for
-/// claims on it.
+/// The number of the suspense account, which each ledger has in worlds with backups.
+///
+/// In those worlds a ledger also has two accounts for each of up to three regions: one for its debts to
+/// that region, and one for its claims on that region.
 const SUSPENSE: u64 = ACCOUNTS;
 pub(super) const OWED_TO: u64 = SUSPENSE + 1;
 pub(super) const OWED_BY: u64 = OWED_TO + 3;
 /// The spacing of the regions' ledger numbers.
 const LEDGERS_APART: u64 = 720_720;
-/// The largest amount of a transfer that is meant to test its account's limit. Balances are of this
-/// size, so that many such transfers fail, and their results depend on open chains.
+/// The largest amount of a transfer that is meant to test its account's limit.
+///
+/// Balances are about this large, so many such transfers fail, and their results depend on the chains
+/// that are still open.
 const SPENDING_MAX: u64 = 300;
 
 /// The code of every transfer that a payer sends.
 pub(super) const PAYMENT_CODE: u16 = 7;
 
-/// A payment: one transfer or a chain, each transfer with the group that keeps it.
+/// A payment, which is one transfer or a chain of linked transfers. Each transfer is paired with the
+/// group that stores it.
 pub(super) type Events = Vec<(Scope, Transfer)>;
 
 /// The regions of the bank, and the region maps, which list their ledgers and addresses. There is one
@@ -48,8 +51,8 @@ pub(super) type Events = Vec<(Scope, Transfer)>;
 pub(super) struct Bank {
     /// For each cluster, its number of groups and whether it is a decision cluster.
     clusters: Vec<(u64, bool)>,
-    /// For each cluster, the cluster numbers that it has had, since a restore from a backup gives it a
-    /// new one. The last is its present one.
+    /// For each cluster, all the cluster numbers that it has had. A restore from a backup adds a
+    /// number, and the last number is the current one.
     numbers: Vec<Vec<u64>>,
     /// True if payments between regions pass through settlement accounts, which a reconciliation
     /// needs.
@@ -57,11 +60,11 @@ pub(super) struct Bank {
     /// True if each account is its own owner.
     has_owners: bool,
     /// True if the first region starts with one group and splits it. Other regions then pay only into
-    /// the ledger that stays in that group.
+    /// the ledger that stays in the original group.
     has_splits: bool,
     /// The map with all clusters; `None` if there is only one.
     map: Option<Arc<Regions>>,
-    /// An earlier map, which lacks the decision clusters and the last of the regions that keep ledgers.
+    /// An outdated map. It lacks the decision clusters and the last region.
     old_map: Option<Arc<Regions>>,
 }
 
@@ -117,7 +120,7 @@ impl Bank {
         self.map_with(topology, count, |cluster| cluster)
     }
 
-    /// Returns a map like `map_of`, in which each cluster has the ledgers of the one that `owner` names.
+    /// Returns a map like `map_of`, except that each cluster `c` gets the ledgers of the cluster `owner(c)`.
     fn map_with(
         &self,
         topology: &Topology,
@@ -149,7 +152,7 @@ impl Bank {
         Arc::new(Regions::parse(text.as_bytes()).expect("the map of a world is valid"))
     }
 
-    /// Returns the lines that name the accounts of `cluster` in a map of this many regions.
+    /// Returns the map's lines that list the accounts of `cluster`, for a map with this many regions.
     fn account_lines(&self, cluster: usize, regions: usize) -> String {
         let ids = |first: u64, count: u64| {
             let is_own = (SUSPENSE..OWED_BY).contains(&first);
@@ -209,8 +212,8 @@ impl Bank {
             .collect()
     }
 
-    /// Draws a payment of a client in the region `local_cluster`; `number` makes its ids unique. It may post
-    /// or void `pendings`.
+    /// Draws a payment of a client in the region `local_cluster`; `number` makes its ids unique. The
+    /// payment may post or void the transfers in `pendings`.
     pub(super) fn payment(
         &self,
         local_cluster: usize,
@@ -246,7 +249,7 @@ impl Bank {
         events
     }
 
-    /// Draws a payment that is either a lone pending transfer, or the post or the void of `hold`.
+    /// Draws a payment that is either a single pending transfer, or a transfer that posts or voids `hold`.
     pub(super) fn hold_or_end(
         &self,
         local_cluster: usize,
@@ -263,8 +266,8 @@ impl Bank {
         vec![(scope, event)]
     }
 
-    /// Draws the start of a chain whose transfers have flags, or depend on balances or on each
-    /// other. They are all in the region `local_cluster`, because other regions accept no flags.
+    /// Draws the start of a chain whose transfers have flags, or depend on balances or on each other.
+    /// All these transfers are in the region `local_cluster`, because other regions accept no flags.
     fn pattern(
         &self,
         local_cluster: usize,
@@ -283,7 +286,7 @@ impl Bank {
                 let sweep = |one: Transfer| one.with_flags(TransferFlags::BALANCING_DEBIT);
                 vec![(here, sweep(first)), (there, sweep(second))]
             }
-            // The last transfer spends what the first pays in.
+            // The last transfer spends the money that the first transfer pays in.
             2 => {
                 let loan = first.between(account_id(here.group, 0), first.debit_account_id.get());
                 let between = self.transfer(local_cluster, local_cluster, chance);
@@ -307,7 +310,7 @@ impl Bank {
         }
     }
 
-    /// Draws the transfers by which a chain from the region `local_cluster` pays in any region.
+    /// Draws the transfers with which a chain from the region `local_cluster` pays into a random region.
     fn anywhere(&self, local_cluster: usize, chance: &mut Chance) -> Events {
         let cluster = chance.place(self.ledger_clusters());
         match self.settles && cluster != local_cluster {
@@ -381,7 +384,8 @@ impl Bank {
         self.transfer_in(scope, from, to, chance.between(1, SPENDING_MAX).into())
     }
 
-    /// Returns the chain that empties an account and closes it, until the closing transfer expires.
+    /// Returns the chain that empties an account and closes it. The account reopens when the closing
+    /// transfer expires.
     fn closing(&self, scope: Scope) -> Events {
         let sweep = Transfer {
             flags: TransferFlags::BALANCING_DEBIT.0.into(),
@@ -417,7 +421,7 @@ fn transfer_id(payment: u64, index: usize) -> u128 {
     u128::from(payment + 1) << 8 | index as u128
 }
 
-/// Returns the number of the payment that an id would belong to, and the transfer's index in it.
+/// Decodes a transfer id into the number of its payment and the transfer's index in that payment.
 pub(super) fn payment_of(id: u128) -> Option<(usize, usize)> {
     let number = usize::try_from(id >> 8).ok()?.checked_sub(1)?;
     Some((number, usize::from(id as u8)))
@@ -434,8 +438,8 @@ pub(super) const fn account_number(id: u128) -> usize {
     (id as u64 - 1) as usize
 }
 
-/// Draws a post or a void. It may omit the ledger only if the pending transfer is already stored.
-/// Before that, two requests could route such an event to different groups.
+/// Draws a post or a void. The event may omit its ledger only if the pending transfer is already
+/// stored. Otherwise, two requests could route the event to different groups.
 fn resolution(pending: &Transfer, chance: &mut Chance) -> Transfer {
     let names_ledger = pending.timestamp == 0 || chance.permille(500);
     let event = Transfer::new(0, u32::from(names_ledger) * pending.ledger.get(), 0);
@@ -449,7 +453,7 @@ fn resolution(pending: &Transfer, chance: &mut Chance) -> Transfer {
 
 /// Returns the ledger of a group in a cluster that has this many groups.
 pub(super) fn ledger(scope: Scope, groups: u64) -> u32 {
-    // A ledger belongs to the group with its number modulo the number of groups.
+    // A ledger's group is the ledger's number modulo the number of groups.
     let first = ((scope.cluster as u64 + 1) * LEDGERS_APART).next_multiple_of(groups);
     (first + scope.group) as u32
 }

@@ -1,5 +1,5 @@
-//! A client of one cluster's groups, through which the restore point maker and a reconciliation
-//! send their requests. It stands in for `engine::Client`.
+//! A client of one cluster's groups. The thread that makes restore points uses it, and so does a
+//! reconciliation. It stands in for `engine::Client`.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +17,11 @@ use crate::world::World;
 const ATTEMPT_NS: u64 = 700 * MILLISECOND;
 /// The time after which a request is given up, as in production.
 const TIMEOUT_NS: u64 = 5 * SECOND;
-/// The number of consecutive reads of a group's backup barriers (the entries up to which its log is
-/// uploaded) that a follower answers before the next read goes to the leader. The production client
-/// switches after one read, so the restore point maker sees more outdated answers in the simulator.
+/// How many times in a row a follower may answer a read of a group's backup barriers before the next
+/// read goes to the leader.
+///
+/// A backup barrier is an entry up to which the group's log is uploaded. The production client switches to the leader
+/// after one read, so the maker of restore points sees more outdated answers in the simulator.
 const FOLLOWER_READS_MAX: u32 = 8;
 
 struct Call {
@@ -57,7 +59,7 @@ impl Caller {
         }
     }
 
-    /// Sends a request under a token that no other request has.
+    /// Sends a request. `token` identifies the request, and must be unique.
     pub(super) fn submit(&mut self, token: u64, request: Ask, now: u64) {
         let (again_at, until) = (now, now + self.timeout_factor * TIMEOUT_NS);
         let call = Call {

@@ -34,9 +34,9 @@ use crate::world::World;
 /// The restores and the reconciliation in progress. There is one per world.
 #[derive(Default)]
 pub(super) struct Disasters {
-    /// The restores by the cluster whose store they read.
+    /// The restores in progress, keyed by the cluster whose store they read.
     restores: BTreeMap<usize, Restore>,
-    /// The nodes whose region map lacks a restored cluster's new number, each with that map.
+    /// The nodes that still use a region map without a restored cluster's new number, each with its outdated map.
     outdated: BTreeMap<usize, Arc<Regions>>,
     /// True from the start of a restored cluster until a reconciliation with the updated map has
     /// ended.
@@ -54,7 +54,7 @@ struct Restore {
     stores: Vec<Vec<MemoryStore>>,
     /// The time that was requested, or that of the newest restore point when the attempt began.
     time: u64,
-    /// The number of faults that the store had injected by then.
+    /// The number of faults that the store had injected when the attempt began.
     faults: u64,
     is_in_calm: bool,
 }
@@ -80,7 +80,7 @@ impl Stack {
         self.begin_restore(world, cluster, vec![stores])
     }
 
-    /// Erases a cluster, if it has a backup and its members never change.
+    /// Erases a cluster. It does so only if the cluster has a backup and the run never changes its members.
     pub(super) fn erase(&mut self, world: &mut World, cluster: usize) -> Result<(), Broken> {
         let node = world.nodes_of(cluster)[0];
         if node.is_erased
@@ -188,9 +188,9 @@ impl Stack {
         let states =
             |node: &Restored| Vec::from_iter(node.groups.iter().map(|it| it.manifest.digest));
         if let Some(other) = nodes.iter().find(|one| states(one) != states(&nodes[0])) {
-            // A restore point that a dead node was still uploading can arrive between two nodes'
-            // restores. It may add an entry that a leader with a slow clock dated before the
-            // restored time. In production such nodes refuse each other.
+            // A dead node's upload of a restore point can reach the store between two nodes' restores.
+            // That point may add an entry that a slow leader clock dated before the restored time. In
+            // production, nodes that were restored differently refuse each other.
             return match other.route.moment.time() == nodes[0].route.moment.time() {
                 true => Err(broken("a restore is exact", cluster, "two nodes differ")),
                 false => self.repeat_restore(world, cluster, restore),
@@ -203,7 +203,7 @@ impl Stack {
         Ok(())
     }
 
-    /// Begins an erased cluster's restore again. A trial restore is given up.
+    /// Restarts the restore of an erased cluster. A trial restore is abandoned instead.
     fn repeat_restore(
         &mut self,
         world: &mut World,
@@ -221,7 +221,7 @@ impl Stack {
         self.begin_restore(world, cluster, restore.stores)
     }
 
-    /// Gives a restored cluster's new number to its clients, and adds it to the region map. At
+    /// Tells a restored cluster's clients its new number, and adds that number to the region map. At
     /// first only the restored cluster has that map.
     fn announce_successor(&mut self, world: &World, cluster: usize) {
         self.operator.restoring.insert(cluster);
@@ -254,7 +254,7 @@ impl Stack {
 
     /// Takes the operator's next steps after a disaster.
     pub(super) fn recover(&mut self, world: &mut World) -> Result<(), Broken> {
-        // Store faults can push a restore into a long backoff, so it is restarted when they end.
+        // Store faults can push a restore into a long backoff, so the restore is restarted when they end.
         let is_interrupted = |_: &usize, restore: &mut Restore| match world.is_calm {
             true => !restore.is_in_calm,
             false => self.chance.permille(20),
@@ -292,8 +292,8 @@ impl Stack {
             {
                 Some(Ok(report)) => {
                     world.note_action(node, "reconciled");
-                    // The reconciliation may have to be repeated, because rules can refuse its
-                    // correcting transfers until the compliance officers change them, and an open chain can delay them.
+                    // The reconciliation may have to be repeated. Rules can refuse its correcting transfers until the
+                    // compliance officers change those rules, and an open chain can delay the transfers.
                     let waits = (report.cases.iter())
                         .any(|case| matches!(case.obstacle, Some(Obstacle::Waits(_))));
                     disasters.needs_reconciliation =

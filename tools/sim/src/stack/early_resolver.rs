@@ -1,9 +1,9 @@
 //! A resolver that treats every open cross-group transaction as abandoned by its coordinator, as if its
 //! own clock were far ahead.
 //!
-//! The protocol must be safe whenever a resolver acts. A node's own resolver waits for seconds, so
-//! it hardly ever races with a coordinator that is still at work. This one does so all the time.
-//! It reaches only its own cluster, and treats other regions as silent.
+//! The protocol must be safe whenever a resolver acts. A node's own resolver waits for seconds, so it
+//! hardly ever races with a coordinator that is still at work. The early resolver races with
+//! coordinators all the time. It reaches only its own cluster, and treats other regions as silent.
 
 use bytes::Bytes;
 use transaction::resolver::{Home, Resolver};
@@ -16,7 +16,8 @@ use crate::world::World;
 
 /// The longest pause between two rounds.
 const PAUSE_NS_MAX: u64 = 200 * MILLISECOND;
-/// The longest pause in a world of regions. A shorter one would void most of their slow payments.
+/// The longest pause in a world with several regions. A shorter pause would void most payments between
+/// regions, which are slow.
 const REGION_PAUSE_NS_MAX: u64 = 6 * SECOND;
 
 pub(super) struct EarlyResolver {
@@ -31,7 +32,7 @@ pub(super) struct EarlyResolver {
 }
 
 impl EarlyResolver {
-    /// Returns the early resolver of a node's process, if its world has them.
+    /// Returns the early resolver of a node's process, if the world has early resolvers.
     pub(super) fn of(world: &World, node: usize, seed: u64) -> Option<Self> {
         let own = &world.nodes[node];
         world.plan.has_early_resolvers().then(|| Self {

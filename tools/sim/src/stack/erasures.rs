@@ -1,8 +1,10 @@
-//! Puts and erases the attachments of accounts while faults strike, and checks what the backups keep of them.
+//! Adds attachments to accounts and erases them while faults strike, and checks that the backups forget
+//! the erased attachments.
 //!
-//! - After the faults have ended, the stored log loses every erased key, unless it is locked.
+//! - After the faults have ended, every erased key is redacted from the stored log, unless the store's
+//!   objects are locked.
 //! - A restore to the newest time has the attachments of the running cluster.
-//! - A restore to the oldest time has none that was erased later.
+//! - A restore to the oldest time has no attachment that was erased later.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +29,8 @@ use crate::stack::{SECOND, Stack};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The longest time until the store is redacted. Two redactions are 48 seconds apart, and one may have just failed.
+/// The time limit for the redaction of the store. Redactions run 48 seconds apart, and the last one may
+/// have just failed.
 const REDACTED_NS: u64 = 150 * SECOND;
 
 const STAYS: &str = "erased attachments stay erased, and only those";
@@ -130,7 +133,8 @@ impl World {
         Vec::from_iter((0..nodes[0].groups).map_while(newest))
     }
 
-    /// Describes an entry of the stored log that has a key which its own group has erased.
+    /// Looks in the stored log for an entry that still contains a key which its group has erased, and
+    /// describes that entry.
     fn stored_erased_key(&self, cluster: usize) -> Result<Option<String>, Broken> {
         let (ledgers, unreadable) = (self.running_ledgers(cluster), |why| {
             broken(STAYS, cluster, why)

@@ -1,18 +1,19 @@
 //! Checks that the gateways' answers are truthful, and that the ledgers are consistent at the end.
 //!
-//! - A refused payment had not happened when the request was sent, and does not happen under that
-//!   request. A payment that is answered `created` or `exists` is complete.
-//! - Without faults no payment expires, and none waits for a decision cluster that was dead before
-//!   the payment began. The same holds from a few seconds after a site has stopped answering.
+//! - If a payment is refused, it was not booked before the request was sent, and that request does not
+//!   book it. A payment that is answered `created` or `exists` is complete.
+//! - Without faults no payment expires, and none waits for a decision cluster that was dead before the
+//!   payment began. If a site stops answering, this must hold again a few seconds later.
 //! - A closed account has no balance, and no reservation stays open.
 //! - No two groups of a cluster assign the same timestamp.
 //! - A region reports any partner region that lacks one of its payments. No such report occurs unless a
 //!   cluster was restored.
 //!
-//! Only the payments that a restore has lost are exempt from these checks: in the restored region if
-//! that was a payee, and everywhere if the commit decision was lost. In worlds with backups, `restored`
-//! checks those payments too. `isolation` checks the reasons for refusals, and the order within a
-//! request. `lookups` and `balance_reads` check what readers see.
+//! Only the payments that a restore has lost are exempt from these checks. If the restored region was a
+//! payee, the payment is exempt in that region. If the commit decision was lost, the payment is exempt
+//! everywhere. In worlds with backups, the module `restored` checks those payments too. `isolation`
+//! checks the reasons for refusals, and the order within a request. `lookups` and `balance_reads` check
+//! what readers see.
 
 mod balance_reads;
 mod balances;
@@ -59,7 +60,7 @@ const CHECKED_NS: u64 = 4 * SECOND;
 /// The time within which a request must fail over from a dead decision cluster, even if its
 /// payments wait for each other.
 const FAILOVER_NS: u64 = 8 * SECOND;
-/// The time after a site stops answering from which its outage must not disturb any request.
+/// When a site stops answering, its outage may disturb requests for at most this long.
 const DARK_NS: u64 = 5 * SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,7 +81,8 @@ struct PaymentRequest {
 struct Payment {
     local_cluster: usize,
     events: Events,
-    /// The details of each event. The list is empty if the payment has none.
+    /// The details (attachments, value dates and conditions) of each event. The list is empty if the
+    /// payment has none.
     details: Vec<Details>,
     attempts: Vec<PaymentRequest>,
     /// The clusters that may have lost their part of the payment in a restore.
@@ -104,12 +106,12 @@ pub(super) struct Payments {
     /// For each account, the time of the last answer to a request with a balancing or closing transfer
     /// on that account. It is recorded only while a decision cluster is dead.
     released_at: BTreeMap<(Scope, u128), u64>,
-    /// The changes that a reader had seen of a group, just before its cluster was restored.
+    /// The changes that a reader had seen in a group just before the group's cluster was restored.
     readers: Vec<(Scope, Vec<Change>)>,
 }
 
 impl Payments {
-    /// Adds a payment, made from its number, and returns that number.
+    /// Adds a payment and returns its number. The payment is built from that number.
     pub(super) fn add(
         &mut self,
         local_cluster: usize,
@@ -132,8 +134,9 @@ impl Payments {
     }
 
     /// Picks an earlier payment at random, and returns it if it originates in the region
-    /// `local_cluster`. Only worlds that move old history out of memory reach further back than the
-    /// latest payments.
+    /// `local_cluster`.
+    ///
+    /// The choice is limited to the latest payments, except in worlds that move old history out of memory.
     pub(super) fn earlier(
         &self,
         world: &World,
@@ -149,7 +152,7 @@ impl Payments {
     }
 
     /// Finds the latest payment from the region `local_cluster` that leaves transfers pending, and
-    /// returns those transfers. The ones that are already stored have their timestamps.
+    /// returns those transfers. A returned transfer has its timestamp if it is already stored.
     pub(super) fn pendings(&self, world: &World, local_cluster: usize) -> Events {
         let left = |events: &Events| -> Events {
             let is_left = |(_, event): &&(Scope, Transfer)| {
@@ -172,7 +175,8 @@ impl Payments {
         found.unwrap_or_default()
     }
 
-    /// Picks one of the pending transfers that were payments of their own in the region `local_cluster`.
+    /// Picks a random pending transfer from the region `local_cluster` that was sent alone, and not as
+    /// part of a chain.
     pub(super) fn any_hold(
         &self,
         local_cluster: usize,
@@ -239,7 +243,7 @@ impl Payments {
         self.with_details(payments, &transfers)
     }
 
-    /// Returns whether the request with these payments, which is answered now, has waited too long.
+    /// Returns whether the request with these payments has waited too long. It is called when the answer arrives.
     fn has_waited_too_long(&mut self, payments: &[usize], sent_at: u64, now: u64) -> bool {
         if !self.has_dead_decider {
             return now - sent_at > FAILOVER_NS;
@@ -249,8 +253,8 @@ impl Payments {
         let accounts = |(scope, event): &(Scope, Transfer)| {
             [event.debit_account_id, event.credit_account_id].map(|id| (*scope, id.get()))
         };
-        // A balancing or closing transfer waits for all open payments on its account. The gateway
-        // of each may have to detect separately that the decision cluster is dead.
+        // A balancing or closing transfer waits for all open payments on its account. Each payment's
+        // gateway may have to detect by itself that the decision cluster is dead.
         let exclusive = TransferFlags::BALANCING | TransferFlags::CLOSING;
         let exclusive = events().filter(|(_, event)| event.flags().has(exclusive));
         let held = Vec::from_iter(exclusive.flat_map(accounts));
@@ -365,8 +369,8 @@ impl Payments {
             let continues = cursor
                 .zip(seen.last().and_then(|last| from(last.number.get())))
                 .is_some_and(|(cursor, found)| cursor.verify(found, read) != Ok(None));
-            // The changes after the last one with a timestamp only record the ids of failed transfers.
-            // A cursor does not cover those changes, so they are not compared.
+            // Changes without a timestamp only record the ids of failed transfers. A cursor does not
+            // cover such changes at the end of the stream, so they are not compared.
             let anchor = seen.iter().rposition(|one| one.event.timestamp.get() != 0);
             let is_truthful = if continues {
                 now.starts_with(&seen[..anchor.map_or(0, |at| at + 1)])
@@ -385,8 +389,8 @@ impl Payments {
         Ok(())
     }
 
-    /// Records that a cluster was restored from a copy. Only the payments in `complete` were
-    /// complete when the copy was made.
+    /// Records that a cluster was restored from a copy. Only the payments in `complete` were fully
+    /// booked when the copy was made.
     pub(super) fn went_back(
         &mut self,
         cluster: usize,
@@ -463,8 +467,8 @@ impl Payment {
         Err(self.broken(number, how))
     }
 
-    /// Returns a region that has posted this payment and one that lacks it, unless the payment involves
-    /// a third region.
+    /// Returns a region that has posted this payment and a region that lacks it. Returns `None` if
+    /// there is no such pair, or if the payment involves a third region.
     fn disagreement(&self, world: &World) -> Option<(Scope, usize)> {
         let has = self.events.iter().find(|one| world.has_transfer(one))?.0;
         let lacks = self.events.iter().find(|one| !world.has_transfer(one))?.0;
@@ -480,8 +484,8 @@ impl Stack {
     /// Returns a violation for a transaction that is still open or a request that is still
     /// unanswered, if there is any.
     fn unrest(&self, world: &World, waited_ms: u64) -> Option<Broken> {
-        // A restored region may have forgotten a payment of which its decision cluster never
-        // learned. Such an orphaned transaction may stay open, unless the regions are reconciled.
+        // A restored region may have forgotten a payment that its decision cluster never heard of. Such
+        // an orphaned transaction may stay open, unless the regions are reconciled.
         let is_orphan = |open: &OpenTransaction| {
             let owner = address::owner(open.number.get());
             let mut restored = self.payments.restored.iter();
@@ -513,8 +517,7 @@ impl Stack {
             }
             has_orphans |= !open.is_empty();
         }
-        // A request waits for an orphaned transaction on which its result depends, so it may stay
-        // unanswered.
+        // A request may stay unanswered if its result depends on an orphaned transaction.
         let number = self
             .payers
             .iter()
@@ -629,7 +632,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns the number of answers that payers got, and of those that were refusals.
+    /// Returns the number of answers that payers got, and how many of those answers were refusals.
     pub(crate) fn payments_answered(&self) -> (u64, u64) {
         let payments = self.stack.iter().flat_map(|stack| &stack.payments.all);
         let answers = payments
@@ -641,7 +644,7 @@ impl World {
         (answers.count() as u64, refused.count() as u64)
     }
 
-    /// Checks that the account that payers close has no balance while it is closed.
+    /// Checks that the account which payers occasionally close has no balance while it is closed.
     pub(super) fn judge_closed_accounts(&self, ledger_clusters: usize) -> Result<(), Broken> {
         for scope in self
             .scopes()
@@ -672,8 +675,8 @@ impl World {
         let changes = (has_imports && is_plain).then(|| self.changes(scope))?;
         let newest = changes.iter().map(|one| one.event.timestamp.get()).max()?;
         Some(Transfer {
-            // The offset is a multiple of the number of timestamp lanes, so the result is a
-            // timestamp that this group may assign.
+            // The offset is a multiple of the number of timestamp lanes (the residue classes that
+            // groups use), so this group may assign the resulting timestamp.
             timestamp: (newest + 192).into(),
             ..event.with_flags(TransferFlags::IMPORTED)
         })
@@ -694,8 +697,8 @@ impl World {
             .flat_map(|(cluster, one)| (0..one.groups).map(move |group| Scope { cluster, group }))
     }
 
-    /// Calls `look` with the ledger of the running replica that has applied the most, or with the
-    /// group's reference ledger.
+    /// Calls `look` with the group's reference ledger if it has one, and otherwise with the ledger of
+    /// the running replica that has applied the most.
     pub(super) fn newest<T>(&self, scope: Scope, look: impl FnOnce(&Ledger) -> T) -> Option<T> {
         let scope = self.holder(scope);
         let newest = self.replicas_of(scope).max_by_key(|one| one.applied)?;

@@ -1,9 +1,10 @@
 //! Lets the payers of a region share one ledger client, as the users of a node's HTTP API do.
 //!
-//! - The client's production [`Dispatcher`] joins their calls, and sends them to the gateways.
+//! - The client's production [`Dispatcher`] merges the payers' calls into requests, and sends those to
+//!   the gateways.
 //! - A waiting caller often gives up and repeats its call, as it must after the HTTP status 504.
-//! - A *bystander* keeps sending a transfer that depends on nothing. Without faults it must be answered
-//!   within [`BYSTANDER_NS`], whatever the other callers send, repeat or wait for.
+//! - A *bystander* is a caller that keeps sending a transfer that depends on no other. Without faults, that transfer
+//!   must be answered within [`BYSTANDER_NS`], whatever the other callers send, repeat or wait for.
 //! - All calls are valid, so the only correct HTTP status for a call that returns no results is 504,
 //!   "outcome unknown".
 //! - The callers race to create accounts and transfers with the same ids in the ledgers of different groups.
@@ -34,19 +35,20 @@ use crate::trace::{What, Who};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The time within which the independent probe transfer (the bystander) must be answered, and the
-/// pause between two of them.
+/// The deadline for answering the bystander's independent transfer. It is also the pause between two
+/// such transfers.
 const BYSTANDER_NS: u64 = SECOND;
 const BYSTANDER_PAUSE_NS: u64 = 100 * MILLISECOND;
 
-/// The longest delay of a duplicate request, which a gateway executes after the client has moved on
-/// to another gateway.
+/// The longest delay of a duplicate request. A gateway executes such a duplicate after the client has
+/// moved on to another gateway.
 const STRAY_NS: u64 = 100 * MILLISECOND;
 
-/// The HTTP status that leaves the outcome of a write open.
+/// The HTTP status that says that the outcome of a write is unknown.
 const OUTCOME_UNKNOWN: u16 = 504;
 
-/// The account ids for which the callers race. No payment uses them. The ids of the contested transfers follow them.
+/// The account ids for which the callers race. No payment uses them. The transfer ids for which the
+/// callers race come after this range.
 const CONTESTED: Range<u128> = 1 << 100..(1 << 100) + 20;
 
 /// The client of one region. It runs on the machine of the region's first payer.
@@ -60,15 +62,17 @@ pub(super) struct LedgerClient {
     gateway: usize,
     /// The unanswered requests by client id, each with the time at which it is sent again.
     open: BTreeMap<u128, (Request, Bytes, u64)>,
-    /// Copies of requests that a gateway gets late, perhaps after their answers, each with its time.
+    /// Duplicate requests, each with the time at which it reaches a gateway. That may be after the
+    /// original was answered.
     strays: Vec<(u64, Request, Bytes)>,
     /// The calls of the payers, each with its operation.
     calls: BTreeMap<usize, (u8, Pending<u8>)>,
-    /// The time of the bystander's last call or answer, and the call that it waits for.
+    /// The time of the bystander's last call or answer, and its unanswered call, if any.
     bystander: (u64, Option<Pending<u8>>),
     /// The account ids for which nobody has raced yet.
     contested: Range<u128>,
-    /// True once the client has had the chance to register all its sessions.
+    /// True once a payer's call to create accounts has been answered. By then the client has had the
+    /// chance to register all its sessions.
     has_answered: bool,
 }
 
@@ -144,7 +148,7 @@ impl LedgerClient {
         }
     }
 
-    /// Sends the new requests and the overdue ones, and returns the time at which the next is due.
+    /// Sends the new requests and resends the overdue ones. Returns the time at which the next resend is due.
     fn send(&mut self, world: &World, cluster: usize, mail: &mut Mail) -> Option<u64> {
         let (now, gateways) = (world.now, &world.nodes_of(cluster)[0].members);
         let envelope = Envelope {
@@ -263,7 +267,7 @@ impl Stack {
         Ok(())
     }
 
-    /// Makes a payer's next call, or repeats the one that it waits for.
+    /// Makes a payer's next call, or repeats the payer's unanswered call.
     fn call(&mut self, world: &World, client: &mut LedgerClient, number: usize) {
         let payer = &mut self.payers[number];
         if world.now < payer.next_at || payer.payments.is_empty() && self.operator.is_closing {
@@ -300,7 +304,7 @@ impl Stack {
         );
     }
 
-    /// Checks the bystander's call or makes the next, and returns the time at which to look again.
+    /// Checks the bystander's unanswered call, or makes a new call. Returns the time at which to check again.
     fn watch_bystander(
         &mut self,
         world: &World,
@@ -350,7 +354,7 @@ impl Stack {
 }
 
 impl World {
-    /// Checks that no two groups of a cluster have an account for which the callers have raced.
+    /// Checks that no contested account id exists in two groups of a cluster.
     pub(super) fn judge_contested_accounts(&self) -> Result<(), Broken> {
         for id in CONTESTED {
             let has_it = |scope: &Scope| {

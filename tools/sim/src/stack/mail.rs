@@ -1,5 +1,5 @@
-//! Message passing between payers, gateways and the peering ports that connect regions, and the
-//! schedule of when each of them runs.
+//! Passes messages between payers, gateways and the peering ports that connect regions. Also schedules
+//! the turns of these actors.
 //!
 //! A message has the delay of the link between the two machines, and is lost if that link is cut.
 
@@ -46,7 +46,7 @@ pub(super) struct Mail {
     /// The messages with their senders, by recipient, time of arrival and order of sending.
     letters: BTreeMap<(Actor, u64, u64), (Actor, Letter)>,
     sent: u64,
-    /// The times at which parties will act.
+    /// The times at which actors will take their turns.
     due: BTreeSet<(u64, Actor)>,
     /// The entries of `due` that are not yet in the world's event queue.
     unscheduled: Vec<(u64, Actor)>,
@@ -97,8 +97,8 @@ impl Mail {
         }
     }
 
-    /// Schedules an actor's turn at the time `at`, unless one is already scheduled by then. In that
-    /// case the actor must schedule it again during the earlier turn.
+    /// Schedules an actor's turn at the time `at`, unless the actor already has a turn at or before
+    /// that time. In that case, the actor must request the later turn again during the earlier turn.
     pub(super) fn wake_by(&mut self, actor: Actor, at: u64) {
         let mut earlier = self.due.iter().take_while(|(due_at, _)| *due_at <= at);
         if !earlier.any(|(_, other)| *other == actor) {

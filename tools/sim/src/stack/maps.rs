@@ -1,8 +1,8 @@
 //! Gives running nodes new region maps and routes, and checks the maps that they then use.
 //!
 //! - A node adopts every map that the operator has written correctly, without a restart.
-//! - Even after a node is given a wrong map, the map in force routes each of its ledgers to the region
-//!   that has the ledger's accounts.
+//! - Even after a node is given a wrong map, the map that it actually uses routes each ledger to the
+//!   region that has the ledger's accounts.
 
 use transaction::address;
 use transaction::regions::Regions;

@@ -1,8 +1,9 @@
-//! The compliance officers of the regions, who install versions of the rules and freeze accounts
-//! while payments go on. They send each request once through any node, so versions compete and get
-//! lost.
+//! The compliance officers of the regions, who install versions of the rules and freeze accounts while
+//! payments go on.
 //!
-//! Every version has the same rules, and differs in these points:
+//! They send each request once through any node, so versions may conflict or get lost.
+//!
+//! All versions have the same rules, except for these points:
 //!
 //! - The limit on the *total*, the sum that an account has paid, rises with the version's number.
 //! - The clients may lack the right to pay in the region's last ledger.
@@ -36,18 +37,19 @@ use crate::world::World;
 pub(super) const LARGE: u128 = 60;
 /// A transfer above this amount may not leave its region.
 pub(super) const REMOTE_AMOUNT_MAX: u128 = 90;
-/// The node whose site some versions forbid.
+/// The node at the site that some versions of the rules forbid.
 pub(super) const FORBIDDEN_NODE: NodeId = NodeId(2);
 /// The first id of the officers' requests (amendments). It is far above the ids of the payments.
 const FIRST_ID: u128 = 1 << 80;
 
-/// Returns the limit of each account's total under a version. In half of the runs most accounts reach it.
+/// Returns the limit that a version of the rules sets on each account's total. In half of the runs,
+/// most accounts reach the limit.
 pub(super) fn limit(seed: u64, version: u64) -> u128 {
     Chance::named(seed, "limit").pick(&[150, 1_000]) * u128::from(1 + version)
 }
 
-/// Returns the number of sites that must store a large transfer. If that is two, the first two nodes
-/// share a site, so a Raft commit alone does not guarantee enough sites.
+/// Returns the number of sites that must store a large transfer. If that number is two, the first two
+/// nodes are put at the same site, so a Raft commit alone does not guarantee enough sites.
 pub(super) fn sites_demanded(plan: &Plan) -> usize {
     let is_fixed = plan.asked.topology.clusters[0].spares == 0 && !plan.asked.faults.is_empty();
     2 + usize::from(is_fixed && Chance::named(plan.seed, "sites").permille(500))
@@ -67,9 +69,8 @@ fn approvers() -> [SigningKey; 3] {
 
 /// Appends the rules of the version with this number.
 fn write_rules(plan: &Plan, number: u64, text: &mut String) {
-    // The yearly total resets half a year after the run starts, so never during it. The rules
-    // refuse with a status that the ledger itself never gives here, which identifies their
-    // refusals.
+    // The yearly total resets half a year after the start, so never within a run. The rules refuse with
+    // a status that the ledger never gives here otherwise, so their refusals are recognisable.
     let begins = moment(WALL_START_NS + 180 * 86_400 * SECOND);
     let (most, answer) = (
         limit(plan.seed, number),
@@ -197,8 +198,11 @@ impl Stack {
         }
     }
 
-    /// Returns whether a rule has refused a counter-entry of the last reconciliation. Counter-entries count towards the
-    /// total of their account, so the reconciliation may need a version with a higher limit.
+    /// Returns whether a rule has refused a counter-entry (a correcting transfer) of the last
+    /// reconciliation.
+    ///
+    /// Counter-entries count towards the total of their account, so the reconciliation may need a
+    /// version with a higher limit.
     fn is_counter_entry_refused_by_rule(&self) -> bool {
         let mut cases = self
             .disasters

@@ -13,8 +13,8 @@
 //! | `site-dark` | In a world without faults, a cluster's first node stops answering, and closes no connection. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 //!
-//! In worlds with backups, the actions of `disasters` take the place of the first four. On a topology
-//! that is not made for the stack, the only actions are `region-cut` and `region-lost`.
+//! In worlds with backups, the actions of the module `disasters` replace the first four. In worlds
+//! without the trait `Regions`, the only actions are `region-cut` and `region-lost`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ const LOOK_NS: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Copies a cluster, or restores one that has a copy.
+    /// Copies a cluster's disks, or rolls a cluster back to its copy.
     Restore,
     FoundAgain,
     ChangeMap,
@@ -66,8 +66,8 @@ pub(super) struct Operator {
     /// The nodes that still have the old region map.
     outdated: BTreeSet<usize>,
     backups: BTreeMap<usize, Backup>,
-    /// The clusters whose nodes have not all recovered from a restore. Their disks suffer no
-    /// damage.
+    /// The clusters whose nodes have not all recovered from a restore. No damage is injected into their
+    /// disks meanwhile.
     pub(super) restoring: BTreeSet<usize>,
     dead_decider: Option<usize>,
     /// The cluster whose first node will be cut off, to simulate the outage of a site.
@@ -120,7 +120,7 @@ impl Operator {
         Self {
             outdated: outdated.map(|node| node.number).collect(),
             actions,
-            // In a large bank, more regions must fail for an outage to meet a payment.
+            // A large bank needs more outages, or too few of them would affect a payment.
             odds: chance.pick(&[30_u64, 80]).max(5 * clusters as u64),
             backups: BTreeMap::new(),
             restoring: BTreeSet::new(),
@@ -202,7 +202,7 @@ impl Stack {
     fn take_action(&mut self, world: &mut World) -> Result<(), Broken> {
         let cluster = self.chance.place(world.plan.asked.topology.clusters.len());
         let actions = &mut self.operator.actions;
-        // A short run has few outages, so their kinds take turns.
+        // A short run has few outages, so the kinds of outage alternate.
         let action = if actions.contains(&Action::LoseRegion) {
             actions.rotate_right(1);
             actions[0]
@@ -277,7 +277,7 @@ impl Stack {
         if !world.can_go_back(cluster) {
             return;
         }
-        // The newly founded cluster keeps the old id, so that the clients and the other regions need no restart.
+        // The refounded cluster keeps the old founding id, so the clients and the other regions need no restart.
         let members = world.nodes_of(cluster)[0].members.clone();
         let records = members
             .iter()
@@ -312,7 +312,7 @@ impl Stack {
                 node.stores[core].exchange(&files);
             }
         }
-        // A cluster keeps an id that it got after the copy, so that its clients need no restart.
+        // A founding id that was assigned after the copy is kept, so that the clients need no restart.
         let foundings = nodes.iter().zip(backup.foundings);
         for (node, record) in foundings.filter(|(_, record)| record.id != 0) {
             world.nodes[*node].set_founding(record);
@@ -332,8 +332,8 @@ impl World {
         *self.faults.entry(name).or_default() += 1;
     }
 
-    /// Lets an idle client that talks directly to the shards write to one group, so that the health
-    /// check has writes to track.
+    /// Sends a write to one group from an idle client that talks directly to the shards. This gives the
+    /// health check writes to track.
     fn probe_health(&mut self, chance: &mut Chance) {
         let number = chance.place(self.clients.len());
         let groups = self.plan.founding_groups(number / self.plan.clients);
@@ -359,7 +359,7 @@ impl World {
         !self.plan.has_store && self.plan.asked.topology.clusters[cluster].spares == 0
     }
 
-    /// Stops all nodes of a cluster, which start again one by one, and returns them.
+    /// Stops all nodes of a cluster and returns them. They will restart one by one.
     pub(super) fn stop_cluster(&mut self, cluster: usize, name: &'static str) -> Vec<usize> {
         let nodes = self.nodes_of(cluster)[0].members.clone();
         self.note_action(nodes[0], name);
@@ -369,8 +369,8 @@ impl World {
         nodes
     }
 
-    /// Makes the checkers forget what a cluster did after this time, and the damage to its former
-    /// disks.
+    /// Makes the checkers forget what a cluster did after this time, and forget the damage to the
+    /// cluster's former disks.
     pub(super) fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
         self.chronicle.forget_since(cluster, since);
         self.cancel_repair(cluster);
@@ -414,7 +414,8 @@ impl World {
         }
     }
 
-    /// Cuts these nodes and their clients off from all others for a while, or also from each other.
+    /// Cuts these nodes and their clients off from all other machines for a while. Optionally, it also
+    /// cuts the links among them.
     fn cut_region(&mut self, nodes: &[usize], also_within: bool, lasts: u64) {
         let own = Vec::from_iter(self.clients_of(nodes[0]).chain(nodes.iter().copied()));
         let others = (0..self.nodes.len() + self.clients.len())

@@ -1,11 +1,11 @@
 //! A client of the gateways, which has one request in flight at a time, like a TigerBeetle client.
 //!
 //! - It sends a request to one or two gateways, and resends it to others until it is answered.
-//! - In worlds with faults it occasionally abandons its session, and repeats the unanswered
-//!   payments from a new one.
+//! - In worlds with faults it occasionally abandons its session, and repeats the unanswered payments in
+//!   a new session.
 //! - It repeats earlier payments, and payments that another client is sending at the same time.
-//! - Between its payments it looks up recent ones, including those that are under way, or all balances.
-//! - It races with other clients for the ids of [`contests`].
+//! - Between payments it either reads all balances, or looks up recent payments, including those in progress.
+//! - It races with other clients to use the same transfer id (see [`contests`]).
 
 pub(super) mod contests;
 
@@ -38,7 +38,7 @@ pub(super) struct Payer {
     pub(super) cluster: usize,
     gateways: Vec<usize>,
     chance: Chance,
-    /// The number of the current connection. Each session uses a new one.
+    /// The number of the current connection. Each session uses a new connection.
     connection: u64,
     client: u128,
     /// The session number, or 0 until the session is registered.
@@ -51,7 +51,7 @@ pub(super) struct Payer {
     sent: Option<(Request, Bytes)>,
     /// The payments of the request that was sent, or that is to be sent next.
     pub(super) payments: Vec<usize>,
-    /// The id for which another payer wants to race with this one.
+    /// A transfer id that another payer is sending, and that this payer should send too in order to race with it.
     contested: Option<u128>,
     pub(super) next_at: u64,
 }
@@ -142,8 +142,8 @@ impl Payer {
             };
             let envelope = Envelope {
                 cluster: cluster.into(),
-                // The view number of the TigerBeetle protocol is often raised, because a follower's
-                // gateway serves a request at once only if the request's view differs from its own.
+                // The payer often raises the TigerBeetle protocol's view number. A follower's gateway
+                // serves a request at once only if the request's view differs from the gateway's.
                 view: self.view + u32::from(self.chance.permille(600)),
                 release: Release::MAX,
                 replica: 0,
@@ -248,8 +248,8 @@ impl Stack {
             payments.push(
                 match earlier.filter(|earlier| !payments.contains(earlier)) {
                     Some(earlier) => earlier,
-                    // These pending transfers stay open so long that their accounts may be frozen
-                    // meanwhile.
+                    // These pending transfers stay open long enough for an officer to freeze their
+                    // accounts meanwhile.
                     None if world.plan.has(Trait::Rules) && chance.permille(250) => {
                         let hold = self.payments.any_hold(cluster, chance);
                         let draw = |number| self.bank.hold_or_end(cluster, number, hold, chance);
@@ -311,8 +311,7 @@ impl Stack {
                         let found = <[Account]>::ref_from_bytes(found.elements()).expect("rows");
                         (self.payments).balances_read(number, payer.cluster, found, world.now)?;
                     }
-                    // A transfer whose id several payers race for is checked only in the ledgers, and not by its
-                    // answer.
+                    // If several payers race for a transfer id, only the ledgers are checked, and not the answer.
                     _ if payer.payments.is_empty() => {}
                     _ => {
                         let results = Batches::parse(body, size_of::<CreateResult>())
@@ -340,7 +339,7 @@ impl Stack {
     }
 }
 
-/// Returns the body with one batch of these elements.
+/// Encodes a request body that has one batch of these elements.
 fn batch(elements: &[u8], element_bytes: usize) -> Vec<u8> {
     let mut body = elements.to_vec();
     batches::close(

@@ -48,9 +48,11 @@ pub(super) struct Process {
     pub(super) reconciliation: Option<Reconciliation>,
     early_resolver: Option<EarlyResolver>,
     sweep_at: u64,
-    /// The ids of the requests that a group may refuse because its level is too low for their operation. These are
-    /// local reads, which a lagging replica may answer, and the checks of ids, which a coordinator skips until the
-    /// level has risen.
+    /// The ids of the requests that a group may legitimately refuse because its format level is too low
+    /// for the operation.
+    ///
+    /// There are two kinds. Local reads may reach a lagging replica. Checks of ids are optional, and a
+    /// coordinator skips them until the level has risen.
     refusable: BTreeSet<u64>,
 }
 
@@ -104,8 +106,8 @@ impl Process {
         chance: &mut Chance,
     ) -> Result<(), Harm> {
         let (old, own) = (self.services.map(), world.nodes[self.node].cluster_number);
-        // No simulated map removes a decision cluster, so it does not matter on which of them open
-        // payments still wait.
+        // No simulated map removes a decision cluster, so the check need not know which decision
+        // clusters open payments still wait for.
         old.expect("it has had a map")
             .check_change(new, own, |_| true)?;
         self.take_map(world, new, chance);
@@ -138,7 +140,7 @@ impl Process {
         self.coordinator.wall_is(WALL_START_NS + now.0);
         let (answers, lost) = self.wires.drive(now.0);
         for (head, body) in answers {
-            // A gateway treats this refusal as final, and evicts its client.
+            // This refusal must not happen, because a gateway treats it as final and evicts its client.
             assert!(
                 head.status != Status::UnknownOperation || self.refusable.contains(&head.id),
                 "a group has refused a valid request as an unknown operation"

@@ -13,8 +13,8 @@ pub(super) struct Reconciliation {
     reconciler: Reconciler,
     /// A client of each cluster in the region map, with that cluster's number.
     callers: Vec<(u32, Caller)>,
-    /// The answers of the current round, the token of its first request, and the number of its
-    /// requests that have not ended.
+    /// The answers of the current round of requests. The next two fields are the token of the round's
+    /// first request, and the number of its unfinished requests.
     answers: Vec<Option<Vec<u8>>>,
     first_token: u64,
     open: usize,
@@ -49,7 +49,7 @@ impl Reconciliation {
         }
     }
 
-    /// Collects answers, and sends the next round of requests when the last has ended.
+    /// Collects answers, and sends the next round of requests when the previous round has ended.
     pub(super) fn turn(&mut self, world: &World, now: u64) {
         for (_, caller) in &mut self.callers {
             for (token, answer) in caller.drive(now) {

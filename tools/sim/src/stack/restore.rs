@@ -42,7 +42,7 @@ pub(super) fn empty_stores(cores: u16) -> Vec<MemoryStore> {
     (0..cores.into()).map(MemoryStore::new).collect()
 }
 
-/// Returns the state machines of a run as the backup's procedures take them.
+/// Returns the factory of empty ledgers that the backup's procedures need.
 pub(super) fn ledgers_of(model: Model) -> Ledgers {
     Ledgers::new(move |group| new_ledger(model, group))
 }

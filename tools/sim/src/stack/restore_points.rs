@@ -1,5 +1,5 @@
-//! The production maker of restore points. A node runs it from when it becomes leader of group 0 until
-//! it learns of another leader.
+//! Runs the production code that makes restore points (the *maker*). A node starts its maker when it
+//! becomes leader of group 0, and stops it when it learns of another leader.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -40,12 +40,12 @@ struct Maker {
 }
 
 impl RestorePointMaker {
-    /// Returns the reason for which this process's maker is waiting, if it has one.
+    /// Returns why this process's maker is waiting, or `None` if it is not waiting.
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
         self.maker.as_ref()?.report.borrow().obstacle().cloned()
     }
 
-    /// Does the work that is due, and returns the simulated time at which there is more.
+    /// Does the work that is due, and returns the simulated time at which more work is due.
     pub(super) fn turn(&mut self, world: &World, node: &Node) -> u64 {
         if world.now >= self.look_at {
             self.look_at = world.now + LOOK_NS;
@@ -66,7 +66,7 @@ impl Maker {
     fn new(world: &World, node: &Node) -> Self {
         let (object_store, mut source) = (node.backup(), Source::default());
         (source.cluster, source.cores) = (node.cluster_number, world.plan.cores.into());
-        // The periods are short enough for several stored snapshots and removals within a run.
+        // The periods are short enough for a run to store and remove several snapshots.
         let mut chance = Chance::named(world.plan.seed, "moments");
         let mut settings = Settings::new(source, world.plan.founding_groups(node.cluster));
         settings.every = chance.pick(&[300, 600, 1_000]) * MILLISECOND;
@@ -111,8 +111,8 @@ impl Maker {
         let due = timer
             .into_iter()
             .chain(self.runner.objects().objects().next_at());
-        // The production thread also polls every `LOOK_NS`. Polling collects the results of requests
-        // that were never sent, because the check of the store's identity refused them.
+        // The production thread also polls every `LOOK_NS`. Some requests fail the check of the store's
+        // identity and are never sent, and only polling collects their results.
         self.due_at = due.fold(now + LOOK_NS, u64::min);
         self.due_at
     }

@@ -1,4 +1,5 @@
-//! Reads from a restored ledger, whose old history must all be on the restored node's disk.
+//! Executes reads on a restored ledger. All of its old history (past transfers that have left memory)
+//! must be on the restored node's disk.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::stack::MILLISECOND;
 /// The number of rounds of storage commands after which a read counts as stuck.
 const ROUNDS_MAX: usize = 20_000;
 
-/// Returns the reply to a read, or `None` if the disk lacks something that it needs.
+/// Returns the reply to a read, or `None` if the disk lacks something that the read needs.
 pub(super) fn read(
     machine: &mut impl StateMachine,
     disk: &MemoryStore,

@@ -12,12 +12,11 @@ use transaction::regions::Regions;
 
 use crate::stack::Actor;
 
-/// The position of the two bits in a request's id that name the service which sent it. They are 0
-/// for the gateway.
+/// The position of the two bits in a request's id that identify the sending service. They are 0 for the gateway.
 const RUNNER_SHIFT: u32 = 56;
 
-/// The process that has sent a request to a peering port, with the number that distinguishes it from
-/// its node's earlier processes.
+/// The process that has sent a request to a peering port. The number distinguishes that process from
+/// earlier processes of the same node.
 pub(super) type Connection = (Actor, u64);
 
 /// The background services of one process.

@@ -40,7 +40,7 @@ impl Plan {
             .then(|| Chance::named(self.seed ^ group << 32, "parent").below(group))
     }
 
-    /// Returns a group, its parent and so on.
+    /// Iterates over a group and its ancestors, beginning with the group itself.
     pub(crate) fn lineage(&self, scope: Scope) -> impl Iterator<Item = Scope> {
         std::iter::successors(Some(scope.group), move |group| {
             self.parent_of(*group).filter(|_| scope.cluster == 0)
@@ -110,7 +110,7 @@ impl World {
             .fold(self.plan.founding_groups(0), u64::max)
     }
 
-    /// Lets faults and membership changes include the groups that some node has added.
+    /// Updates the number of groups after splits, so that faults and membership changes also affect the new groups.
     pub(crate) fn count_groups(&mut self) {
         let replicas = self
             .nodes
@@ -127,8 +127,8 @@ impl World {
         }
     }
 
-    /// Returns whether a node has a replica of every group, including those created by splits that its
-    /// own replicas have applied or that other nodes already run.
+    /// Returns whether a node has a replica of every group. That includes a group created by a split,
+    /// once this node has applied the split or another node runs the new group.
     pub(crate) fn has_all_groups(&self, node: &Node) -> bool {
         let splits = node
             .replicas()
@@ -139,8 +139,8 @@ impl World {
                 .fold(node.groups, u64::max)
     }
 
-    /// Returns the group that currently holds the ledger of `scope`. That is an ancestor of `scope`
-    /// until a split has created that group.
+    /// Returns the group that currently holds the ledger of `scope`. Until a split has created the
+    /// group `scope`, one of its ancestors holds the ledger.
     pub(super) fn holder(&self, scope: Scope) -> Scope {
         let has_begun = |one: &Scope| {
             self.plan.parent_of(one.group).is_none()
@@ -163,7 +163,7 @@ impl World {
         !self.plan.has_splits() || scope.cluster > 0 || number == ledger(scope, GROUPS)
     }
 
-    /// Waits until all splits are published, and all members run their groups.
+    /// Waits until all splits are published, and every member of each group runs its replica.
     pub(crate) fn finish_splits(&mut self, within_ns: u64) -> Result<(), Broken> {
         let began = self.now;
         while self.plan.has_splits() {

@@ -1,9 +1,9 @@
 //! The worlds in which the object store has the only copy of a ledger's old rows, and sometimes loses
 //! it.
 //!
-//! One small cluster fills its ledgers until old history leaves the disks. The run then has a few
-//! *rounds*. In each, the operator carries out one of the [`procedures`] while [`faults`] strike. The
-//! faults then end, and the cluster must settle.
+//! One small cluster fills its ledgers until the nodes evict old history from their disks. The run then
+//! has a few *rounds*. In each, the operator carries out one of the [`procedures`] while [`faults`]
+//! strike. The faults then end, and the cluster must settle.
 //!
 //! | module | job |
 //! |---|---|
@@ -53,7 +53,7 @@ const LOOK_NS: u64 = 500 * MILLISECOND;
 /// The time after the last fault within which the cluster must have noticed and repaired everything.
 /// A request to the store may back off for half a minute.
 const SETTLED_NS: u64 = 120 * SECOND;
-/// A retention in seconds under which nothing of a run may expire.
+/// A retention period, in seconds, that is so long that nothing may expire during a run.
 const DAY: u64 = 86_400;
 /// The number of rows that the smallest index volume (an index over eight chapter files) covers.
 const VOLUME_ROWS: u64 = 8 * SMALL_CHAPTER_ROWS as u64;
@@ -86,7 +86,7 @@ pub(crate) fn disk_limit(plan: &Plan, node: usize) -> u64 {
     Chance::named(plan.seed ^ (node as u64) << 32, "old history").pick(&[0, 0, 0, 64 << 10])
 }
 
-/// Returns the bytes that a core scrubs each second, which is 0 unless faults damage the disks' files.
+/// Returns the bytes that a core scrubs each second. The rate is 0 unless faults damage files on the disks.
 pub(crate) fn disk_scrub_rate(plan: &Plan) -> u64 {
     Chance::named(plan.seed, "disk scrub").pick(&[0, 0, 0, 64 << 10])
 }
@@ -108,7 +108,8 @@ pub(crate) fn live(world: &mut World) -> Result<(), Broken> {
     }
 }
 
-/// A run in progress. The operator's procedures are sequential code that lets the world run on.
+/// A run in progress. The operator's procedures are written as sequential code, which advances the
+/// simulation whenever it waits.
 struct StoreRun<'a> {
     world: &'a mut World,
     chance: Chance,
@@ -142,8 +143,7 @@ impl<'a> StoreRun<'a> {
 
     /// Fills the ledgers until the store has old history of every group.
     fn fill(&mut self) -> Result<(), Broken> {
-        // Ten index volumes are enough for the old history to get a volume of height 2, which
-        // merges eight.
+        // Ten index volumes are enough to get one of height 2, which is a merge of eight volumes.
         let volumes = self.chance.pick(&[4, 4, 5, 6, 10]);
         self.load.add(volumes * VOLUME_ROWS);
         let is_stored = |run: &mut Self| {
@@ -182,7 +182,7 @@ impl<'a> StoreRun<'a> {
         self.pass(time)
     }
 
-    /// Lets the world run until a condition holds. Returns false if it does not within this time.
+    /// Lets the world run until a condition holds. Returns false if the condition is still false after this time.
     fn wait_until(
         &mut self,
         nanoseconds: u64,

@@ -17,8 +17,8 @@ use crate::stack::restore::Restored;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The difference between the numbers of a cluster and of its restored replacement. No world has
-/// that many clusters.
+/// A restored cluster's number is this much higher than that of the cluster that it replaces. No world
+/// has that many clusters, so the numbers cannot collide.
 const NUMBERS_APART: u64 = 0x100;
 
 impl World {
@@ -31,7 +31,7 @@ impl World {
         self.nodes_of(cluster)[0].backup()
     }
 
-    /// Installs the restored nodes, whose groups have these ledgers, and lets them start.
+    /// Installs the restored nodes and lets them start. `ledgers` has the state of their groups.
     pub(super) fn start_successor(
         &mut self,
         cluster: usize,

@@ -66,12 +66,12 @@ impl Wires {
         self
     }
 
-    /// Returns the number of cores that the node with this index is taken to have.
+    /// Returns the number of cores that the node with this index is assumed to have.
     pub(super) fn cores(&self, index: usize) -> u16 {
         self.cores.cores(self.members[index])
     }
 
-    /// Sends a request as soon as the stream is open. Returns false if none can be dialled.
+    /// Sends a request as soon as the stream is open. Returns false if no stream can be opened.
     pub(super) fn send_request(&mut self, to: Core, head: Named, body: Bytes, now: u64) -> bool {
         if !self.upstreams.contains_key(&to) {
             let address = transport::address(self.members[to.0], to.1);

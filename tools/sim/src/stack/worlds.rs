@@ -1,4 +1,4 @@
-//! The layouts of the worlds that are made for the production stack.
+//! The layouts (topologies and faults) of the worlds that are designed for the production stack.
 
 use crate::chance::Chance;
 use crate::faults::Kind;
@@ -30,7 +30,8 @@ pub(super) enum Faults {
     Store,
 }
 
-/// The number of regions with ledgers, of groups in each and of decision clusters, and the faults.
+/// A layout: the number of regions with ledgers, the number of groups per region, the number of
+/// decision clusters, and the faults.
 type World = (usize, u64, usize, Faults);
 
 const WORLDS: [World; 11] = [
@@ -81,7 +82,8 @@ const RULES_WORLDS: [World; 7] = [
     (3, 1, 0, Faults::Mild),
 ];
 
-/// The nodes and the groups of the worlds whose stores lose objects, and whether nodes fail too.
+/// The layouts of the worlds whose stores lose objects: the number of nodes, the number of groups, and
+/// whether nodes fail too.
 const STORE_WORLDS: [(usize, u64, bool); 5] = [
     (3, 1, false),
     (1, 1, true),
@@ -90,8 +92,9 @@ const STORE_WORLDS: [(usize, u64, bool); 5] = [
     (3, 2, true),
 ];
 
-/// The worlds that move old history out of memory, and in which clients use the workload `bank`
-/// without gateways. They read much, and their replicas fetch old history only from each other.
+/// The faults of the worlds that move old history out of memory and use the workload `bank` without gateways.
+///
+/// Clients read often in these worlds, and replicas fetch old history only from each other.
 const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving, Faults::Mild];
 
 /// The requests per second in worlds that move old history out of memory. A run then fills about
@@ -99,8 +102,10 @@ const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving
 const HORIZON_RATE: u64 = 40;
 
 impl Plan {
-    /// Returns the size of each ledger's cache of old history, if the run has old history. The cache must
-    /// hold what any read needs for one step. The reads of a reconciliation between regions need the most.
+    /// Returns the size of each ledger's cache of old history, if the run has old history.
+    ///
+    /// The cache must be large enough for one step of any read. The reads of a reconciliation between
+    /// regions need the most.
     pub(crate) fn cache_bytes(&self) -> Option<usize> {
         // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
         // at once.
@@ -164,7 +169,7 @@ pub(crate) fn all() -> Vec<Asked> {
     WORLDS.into_iter().map(world).collect()
 }
 
-/// Returns the layout in which a planted bug is likely to show, if it needs a particular one.
+/// Returns the layout that is likely to expose a planted bug, if the bug needs a particular layout.
 pub(crate) fn exposing(planted: &Planted) -> Option<Asked> {
     // This bug shows only if more history leaves memory while a write waits for the object store.
     if planted.mutant == Some(Mutant::Books(ledger::mutants::Mutant::OldHorizonAccepted)) {
@@ -267,7 +272,8 @@ fn world(world: World) -> Asked {
     }
 }
 
-/// Returns clusters of three nodes, each at a site of its own, 40 ms and more apart.
+/// Returns a topology of clusters with three nodes each. Every cluster has its own site, and the sites
+/// are at least 40 ms apart.
 fn topology(regions: usize, groups: u64, deciders: usize) -> Topology {
     let count = regions + deciders;
     let name = |site| {

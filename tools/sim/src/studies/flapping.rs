@@ -10,7 +10,7 @@ use crate::verdict::Broken;
 use crate::world::World;
 
 const RUN_NS: u64 = 24 * SECOND;
-/// The longest pause between two answers during which clients count as served.
+/// Clients count as served while the gaps between answers are at most this long.
 const GAP_NS: u64 = 100 * MILLISECOND;
 
 /// The ways in which the study lets links flap.
@@ -23,12 +23,12 @@ pub const RHYTHMS: [Rhythm; 6] = [
     Rhythm::new(2_000, 6_000, true),
 ];
 
-/// One way to flap.
+/// A pattern in which links go down and come back.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Rhythm {
     /// The time for which the links are down.
     pub down_ms: u64,
-    /// The time for which they then work.
+    /// The time for which the links work between two outages.
     pub up_ms: u64,
     /// True if the connections are reset, and false if they only fall silent.
     pub resets: bool,
@@ -51,7 +51,7 @@ pub struct Figures {
     pub rhythm: Rhythm,
     /// The share of the 24 seconds in which clients were served, in percent.
     pub served_percent: u64,
-    /// The number of times that the links failed while the node led.
+    /// The number of times that the links failed while the flapping node was the leader.
     pub outages: u64,
 }
 

@@ -15,18 +15,18 @@ use crate::world::World;
 
 const DRAW_NS: u64 = 50 * MILLISECOND;
 const DELAY_NS_MAX: u64 = 10 * SECOND;
-/// The time between the stops of two leaders, in which the stopped node returns and catches up.
+/// The time between two stops of a leader. It lets the stopped node return and catch up.
 const STOPS_APART_NS: u64 = 40 * SECOND;
 
 /// The size of one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
     /// The scale of the distribution. A quarter of the delays are longer than this, and one in 10,000
-    /// is longer than 99 times this. With 0 the links are calm.
+    /// is longer than 99 times this. With 0 there is no extra delay.
     pub scale_ms: u64,
     /// The minutes in which elections are counted.
     pub minutes: u64,
-    /// The number of leaders that are killed. Equally many lose their power.
+    /// The number of leaders that are killed. The same number of leaders lose their power.
     pub stops: usize,
 }
 
@@ -55,7 +55,7 @@ pub struct Figures {
     pub handovers: u64,
     /// The failover after a leader's process was killed, which closes its connections.
     pub after_kill: Times,
-    /// The failover after a leader's machine lost its power, which only its silence reveals.
+    /// The failover time after a leader's machine lost its power. Its peers notice that only by a timeout.
     pub after_power_loss: Times,
 }
 

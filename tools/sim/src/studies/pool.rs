@@ -21,7 +21,7 @@ const STALL_NS_MAX: u64 = 15 * SECOND;
 const QUIET_NS: u64 = 5 * SECOND;
 const FOUNDERS: usize = 3;
 const CLIENTS: usize = 10;
-/// The requests a second of all clients together.
+/// The requests per second of all clients together.
 const RATE: u64 = 200;
 
 /// The results of the study.
@@ -33,11 +33,11 @@ pub struct Figures {
     pub groups: u64,
     /// The time until all groups had their new voters.
     pub spread_ms: u64,
-    /// The fewest and the most groups of which a node has data in the end.
+    /// The lowest and the highest number of groups for which a node holds data at the end.
     pub copies: (usize, usize),
-    /// The bytes a second that a node sends to the others on average, once the groups have moved.
+    /// The bytes per second that a node sends to the others on average, once the groups have moved.
     pub sent_per_second_mean: u64,
-    /// The same for the node that sends the most.
+    /// The bytes per second of the node that sends the most.
     pub sent_per_second_most: u64,
     /// The number of requests that were answered.
     pub answered: usize,

@@ -30,13 +30,13 @@ pub struct Figures {
     pub clusters: usize,
     /// The number of nodes.
     pub nodes: usize,
-    /// The bytes per second that a node sends to other nodes in the quiet time, on average.
+    /// The bytes per second that a node sends to other nodes in the period without faults, on average.
     pub sent_per_second_mean: u64,
-    /// The highest number of bytes per second that any node sends to other nodes in the quiet time.
+    /// The highest number of bytes per second that any node sends to other nodes in the period without faults.
     pub sent_per_second_most: u64,
     /// The memory of the largest process, in bytes.
     pub memory_bytes_most: u64,
-    /// The elections in the quiet time.
+    /// The number of elections in the period without faults.
     pub needless_elections: u64,
     /// The time from the loss of a leader's power to its successor's first commit.
     pub failover: Times,

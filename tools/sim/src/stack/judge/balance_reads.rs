@@ -1,11 +1,13 @@
-//! Checks that the payers' reads of the balances in all groups show instants of one history.
+//! Checks that each read of the balances in all groups is a consistent snapshot, and that all such
+//! reads fit one history.
 //!
-//! - Posted sums never fall. Of any two reads, one must therefore have no sum below the other's, and that must be the
-//!   later one if they do not overlap.
-//! - A read's sums are exactly those of whole payments: all that were confirmed before it was sent, and some of those
-//!   that overlap it. This is judged only without regions, whose parts of a payment may follow its confirmation.
+//! - Posted sums never decrease. Of any two reads, one must therefore show sums that are all at least as high as the
+//!   other's. If the reads do not overlap in time, the later read must be the higher one.
+//! - A read's sums must come from whole payments. They include all payments that were confirmed before
+//!   the read was sent, and any of the concurrent ones. This is checked only in worlds without regions,
+//!   because another region may book its part of a payment after the confirmation.
 //!
-//! Nothing is judged after a cluster was restored.
+//! Nothing is checked after a cluster was restored.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +36,10 @@ pub(super) struct BalanceReads {
 }
 
 impl Read {
-    /// Returns whether this read can have happened before a read with these sums, or after it if they overlap.
+    /// Returns whether this read is consistent with another read, which was sent at `sent_at` and returned `sums`.
+    ///
+    /// This read's sums must all be lower or equal. If the two reads overlap, they may instead all be
+    /// higher or equal.
     fn agrees_with(&self, sent_at: u64, sums: &[u128]) -> bool {
         let pairs = || self.sums.iter().zip(sums);
         pairs().all(|(own, other)| own <= other)
@@ -42,14 +47,14 @@ impl Read {
     }
 }
 
-/// Returns the sums without those of a payment, or `None` if the payment exceeds one of them.
+/// Subtracts a payment from the sums. Returns `None` if the payment exceeds one of the sums.
 fn without(sums: &[u128], payment: &[u128]) -> Option<Vec<u128>> {
     let pairs = sums.iter().zip(payment);
     pairs.map(|(sum, own)| sum.checked_sub(*own)).collect()
 }
 
-/// Returns whether some subset of the payments adds up to the sums. The search branches only on the payments that
-/// contribute to the first sum.
+/// Returns whether some subset of the payments adds up to the sums. The search branches only on the
+/// payments that contribute to the first nonzero sum.
 fn is_sum_of_some(sums: &[u128], payments: &[&[u128]]) -> bool {
     let Some(first) = sums.iter().position(|sum| *sum > 0) else {
         return true;
@@ -87,7 +92,7 @@ impl Payments {
         self.balance_reads.open.insert(payer, (now, accounts));
     }
 
-    /// Compares the answer to a payer's read with all earlier ones in its cluster.
+    /// Compares the answer to a payer's read with all earlier answers in its cluster.
     pub(in crate::stack) fn balances_read(
         &mut self,
         payer: usize,
@@ -104,7 +109,7 @@ impl Payments {
         let sums = Vec::from_iter(sums.map(|sum| sum.get()));
         let mut earlier = reads.answered.iter().filter(|one| one.cluster == cluster);
         if !earlier.all(|one| one.agrees_with(sent_at, &sums)) {
-            // The sums differ, so there has been a payment.
+            // The sums differ, so at least one payment exists.
             let number = self.all.len() - 1;
             let how = "up to it, no order of the payments explains two reads of balances";
             return Err(self.all[number].broken(number, how));

@@ -23,9 +23,10 @@ pub(super) struct Movement {
 /// The state of the customer accounts at one point of a group's history.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Balances {
-    /// For each account, its posted credits less its posted and pending debits.
+    /// For each account, its posted credits minus its posted and pending debits.
     available: [i128; ACCOUNTS as usize],
-    /// The number of closing transfers that are pending. Only one account is ever closed.
+    /// The number of closing transfers that are pending. One count is enough, because only one account
+    /// is ever closed.
     closings: i32,
 }
 
@@ -39,7 +40,7 @@ impl Balances {
         self.closings > 0
     }
 
-    /// Returns whether an account other than the lender's has spent more than it had.
+    /// Returns whether an account other than the unlimited lending account has spent more than it had.
     pub(super) fn has_overdraft(&self) -> bool {
         self.available[1..].iter().any(|amount| *amount < 0)
     }

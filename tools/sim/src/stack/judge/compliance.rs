@@ -2,14 +2,14 @@
 //! nodes' logs.
 //!
 //! - Every version of the rules was signed by two approvers, and all groups of a region end with the
-//!   same one.
+//!   same version.
 //! - No limit on a sum of payments is exceeded, no frozen account pays, and no client pays without the
 //!   right to do so.
-//! - No forbidden transfer reaches another region, and the payer's region has every transfer that
-//!   reaches one.
-//! - No answer is sent before enough sites have its log entry, and a node that the rules forbid
-//!   receives no entries.
-//! - A refusal by a rule has an explanation, which no third region learns.
+//! - No forbidden transfer reaches another region, and every transfer that reaches another region also
+//!   exists in the payer's region.
+//! - No answer is sent before enough sites have its log entry, and a node at a site that the rules
+//!   forbid receives no entries.
+//! - A refusal by a rule has an explanation, and no third region learns why a transfer was refused.
 //!
 //! A payment is *ruled* if it was first sent after all groups of its region had rules in force.
 
@@ -46,9 +46,11 @@ use crate::world::World;
 pub(super) struct Compliance {
     /// For each region, the time since which all its groups have had rules in force.
     ruled_since: BTreeMap<usize, u64>,
-    /// The groups whose nodes all know a version of the rules that forbids `FORBIDDEN_NODE`. Each
-    /// has that version, the Raft term, and the last log index at that time. A new term resets the
-    /// record, because the forbidden node may have led in it and written entries.
+    /// The groups in which all nodes know a version of the rules that forbids `FORBIDDEN_NODE`.
+    ///
+    /// Each record has that version, the Raft term, and the last log index when the record was made. A
+    /// new term resets the record, because the forbidden node may have been that term's leader and
+    /// written entries.
     exiled: BTreeMap<Scope, ((u64, Option<Term>), u64)>,
 }
 
@@ -59,7 +61,7 @@ impl Compliance {
     }
 }
 
-/// A ledger from which the production readers of the rules can read.
+/// An adapter through which the production code reads the rules from a ledger.
 struct LedgerSource<'a>(&'a Ledger);
 
 impl Source for LedgerSource<'_> {
@@ -75,14 +77,16 @@ fn broken(scope: Scope, id: u128, how: &str) -> Broken {
 }
 
 impl World {
-    /// Returns a group's newest policy if it has one, or `None` if no replica can say.
+    /// Returns a group's newest policy. The inner `None` means that the group has no policy, and the
+    /// outer `None` that no replica could be read.
     pub(in crate::stack) fn newest_policy(&self, scope: Scope) -> Option<Option<Policy>> {
         let (_, accepted) =
             self.newest(scope, |it| stored::newest(&mut LedgerSource(it)).ok())??;
         Some(accepted.map(|one| one.version.policy().clone()))
     }
 
-    /// Returns whether the clients may have lacked the right to pay in a region's last ledger since this version came into force.
+    /// Returns whether any version of the rules, from the version `since` to the one in force, denies
+    /// the clients the right to pay in the region's last ledger.
     pub(super) fn has_withheld_right(&self, scope: Scope, since: u64) -> bool {
         let version = |number| {
             self.newest(scope, |it| {
@@ -272,8 +276,8 @@ impl Payments {
                         ));
                     }
                 }
-                // A failed version condition reaches this checker as the same status, and has no explanation in the
-                // audit trail.
+                // A failed version condition is also mapped to this status, but has no explanation in
+                // the audit trail.
                 Some(S::CreditAccountNotFound)
                     if payment.events.len() == 1 && !payment.has_condition() =>
                 {
@@ -296,8 +300,8 @@ impl Payments {
         Ok(())
     }
 
-    /// Checks that other regions tell a group about a refusal by a rule only if the refused
-    /// transfer belongs to the group's own region.
+    /// Checks that a group does not learn why another region's transfer was refused. Other regions may
+    /// report a refusal by a rule to this group only for a transfer of the group's own region.
     fn judge_causes(&self, world: &World, scope: Scope) -> Result<(), Broken> {
         let (mut payments, refused) = (
             BTreeMap::new(),
@@ -339,8 +343,10 @@ impl Payments {
         })
     }
 
-    /// Returns the first change number at which the transfer `index` of the payment `at` can have been reserved in
-    /// `scope`, or `None` if it was never sent in a request for several groups.
+    /// Returns the earliest change number in `scope` at which a transfer can have been reserved.
+    ///
+    /// The transfer has the position `index` in the payment `at`. Returns `None` if the payment was
+    /// never sent in a request for several groups.
     fn earliest_reservation(&self, at: usize, index: usize, scope: Scope) -> Option<&u64> {
         // Reservations are recorded under the group that has the transfer's ledger after all splits.
         let event = self.all.get(at)?.events.get(index);
@@ -411,7 +417,7 @@ impl World {
     }
 }
 
-/// One group's rules, and the sums of payments that they limit, at a point of the group's history.
+/// One group's rules and the payment totals that the rules limit, at one point of the group's history.
 #[derive(Default)]
 struct Replay {
     seed: u64,
@@ -491,7 +497,7 @@ impl Replay {
         };
         let payment = payment_of(id).filter(|(at, _)| is_own(at));
         // A cross-group payment is checked against the rules when it is reserved. Its rows do not
-        // record that time, so the earliest possible one is used.
+        // record that time, so the earliest possible time is used.
         let reserved =
             payment.and_then(|(at, index)| payments.earliest_reservation(at, index, scope));
         let is_judged_after = |change: &u64| reserved.is_none_or(|known| change < known);

@@ -1,5 +1,5 @@
-//! Adds details to the simulated payments. Checks that each stored transfer has the details that were sent with it, and
-//! that its version condition held.
+//! Adds details (attachments, value dates and conditions) to the simulated payments. Checks that each
+//! stored transfer has the details that were sent with it, and that its version condition held.
 
 use ledger::account::AccountBalance;
 use ledger::detail_lookup::{DetailKey, DetailLookup};
@@ -22,8 +22,11 @@ fn details_of(world: &World, scope: Scope, transfer: &Transfer) -> StoredDetails
     lookup.finish().remove(0).unwrap_or_default()
 }
 
-/// Returns whether an account had this version when a transfer was applied to it, or would have had it without its
-/// latest expiries. A two-phase commit checks the version when it prepares, and a hold may expire before it posts.
+/// Returns whether an account had this version when a transfer was applied to it, or would have had it
+/// without the account's latest expiries.
+///
+/// A two-phase commit checks the version when it prepares. A pending transfer may then expire, and
+/// change the version, before the commit posts.
 fn had_version(
     world: &World,
     account: (Scope, u128),
@@ -132,8 +135,8 @@ impl Payments {
             .to_vec()
     }
 
-    /// Returns the transfer at a position of a payment's chain. The extra events that carry details have positions
-    /// too.
+    /// Returns the transfer at a position of a payment's chain. Positions also count the extra events
+    /// that carry details.
     pub(super) fn transfer_at(&self, number: usize, position: usize) -> Option<&(Scope, Transfer)> {
         let events = &self.all[number].events;
         let encoded = self.encode(&[number], events.iter().map(|(_, event)| event));
@@ -142,8 +145,10 @@ impl Payments {
             .nth(position)
     }
 
-    /// Returns one result for each transfer. For the other checkers, a failed version condition becomes an ordinary
-    /// status that uses up the id.
+    /// Returns one result for each transfer, without the results of the extra events that carry details.
+    ///
+    /// A failed version condition is reported as `CreditAccountNotFound`, so that the other checkers
+    /// see an ordinary status that uses up the id.
     pub(super) fn without_pieces(
         &self,
         payments: &[usize],

@@ -2,12 +2,13 @@
 //! request's chains keep their order.
 //!
 //! - No account is overdrawn, and every change is one that a client or a reconciliation has caused.
-//! - A refusal for a balance, a closed account or a missing pending transfer is justified by the posted
-//!   balances at some point between the request and the row that records the failed id. So no transfer
-//!   is refused because of a chain that is voided later, or for lack of money that its own chain pays
-//!   in.
-//! - A chain sees the effects of all earlier chains of its request, and its rows follow theirs.
-//! - A failed chain uses up only one id: that of the transfer which the answer names as the cause.
+//! - A transfer may be refused for its balance, a closed account or a missing pending transfer. The
+//!   posted state must then justify the refusal at some point between the request and the row that
+//!   records the failed id. So a chain that is voided later never causes a refusal, and a transfer can
+//!   spend the money that its own chain pays in.
+//! - A chain sees the effects of all earlier chains of its request, and its rows come after the rows of
+//!   those chains.
+//! - A failed chain uses up only one id, which belongs to the transfer that the answer names as the cause.
 //!
 //! A resolver of abandoned transactions, or a reconciliation, ends each transaction without regard to
 //! the rest of its request. The last two checks therefore cover only *undisturbed* requests, and only the
@@ -41,14 +42,16 @@ struct Request {
     local_cluster: usize,
     sent_at: u64,
     payments: Vec<usize>,
-    /// For each group of the request, a change number below which all changes preceded the request.
-    /// Groups that were restored since then are left out.
+    /// For each group of the request, a change number. All changes below that number happened before
+    /// the request was sent. Groups that were restored since then are left out.
     known: BTreeMap<Scope, u64>,
     /// The status of each transfer. The list is empty until the request is answered.
     statuses: Vec<Option<CreateTransferStatus>>,
     is_undisturbed: bool,
-    /// The group in which the client may lack the right to pay, and the version of that group's rules when the request
-    /// was sent. The field is cleared when the answer arrives, if the client has had that right the whole time.
+    /// The group in which the client may lack the right to pay, and the version of that group's rules
+    /// when the request was sent.
+    ///
+    /// When the answer arrives, the field is cleared if the client had the right throughout.
     restricted: Option<(Scope, u64)>,
 }
 
@@ -68,8 +71,8 @@ pub(super) struct Requests {
     /// For each group, the number of the latest change that was seen, plus one.
     seen: BTreeMap<Scope, u64>,
     /// The payments that were sent in a request for several groups, and so may have been reserved.
-    /// The value is a change number of the group, below which all changes preceded the first such
-    /// request.
+    ///
+    /// The value is a change number of the group. All changes below it happened before the first such request.
     pub(super) reserved: BTreeMap<(Scope, usize), u64>,
 }
 
@@ -145,7 +148,7 @@ impl Requests {
     ///
     /// A request with any other payment no longer counts as undisturbed. The restored cluster may
     /// receive a delayed duplicate of that request and execute it again. If a transfer fails then, its
-    /// id is spent, but the client has its answer already and ignores the second one.
+    /// id is spent, but the client has its answer already and ignores the second answer.
     pub(super) fn went_back(&mut self, cluster: usize, complete: &BTreeSet<usize>) {
         for request in self
             .all
@@ -184,8 +187,8 @@ impl Payments {
             if let Some(id) = journal.foreign.iter().find(|id| !is_booked(**id)) {
                 return Err(broken(scope, *id, "it is a change that nobody asked for"));
             }
-            // A group split does not wait for a refused transaction, so the audit record of the refusal may be in the
-            // group that had the ledger before the split.
+            // A group split does not wait for a refused transaction, so the refusal's audit record may
+            // be in the group that had the ledger before the split.
             let mut denied = BTreeSet::new();
             for ancestor in world.plan.lineage(scope) {
                 denied.extend(world.denied(ancestor)?);
@@ -265,8 +268,8 @@ impl Payments {
                 );
                 return Err(broken(scope, id, &how));
             }
-            // A refusal for a missing permission leaves the id free, so a later request may add its
-            // row. If the pending transfer does not exist either, the audit trail has no record of that.
+            // A refusal for a missing permission leaves the id free, so a later request may add its row. The audit
+            // trail does not record such a refusal if the pending transfer is also missing.
             let is_unrecorded = judged.status == CreateTransferStatus::PendingTransferNotFound
                 && request.restricted.is_some_and(|one| one.0 == scope);
             let adds_row = judged.status == CreateTransferStatus::Created
@@ -285,7 +288,8 @@ impl Payments {
         Ok(())
     }
 
-    /// Describes all requests that share a payment with one whose rows are out of order.
+    /// Describes, for a failure report, all requests that share a payment with `request`, whose rows
+    /// are out of order.
     fn overtaking(&self, request: &Request, journal: &Journal) -> String {
         let mut text = format!(
             "it has overtaken an earlier transfer of its request from {} ns",
@@ -357,8 +361,8 @@ impl Payments {
         }
     }
 
-    /// Checks that for each id that a group has recorded as failed, a payer of its region was told
-    /// of the failure.
+    /// Checks that every id that a group has recorded as failed was reported as failed to a payer of
+    /// the group's region.
     fn judge_spent_ids(&self, scope: Scope, journal: &Journal) -> Result<(), Broken> {
         let (mut reported, mut checked) = (BTreeSet::new(), BTreeMap::new());
         for request in &self.requests.all {

@@ -1,8 +1,8 @@
 //! Checks that the payers' lookups and payments are strictly serializable, whichever groups they concern.
 //!
-//! Each lookup and each payment must have an instant between its request and its answer, such that a lookup finds all
-//! transfers of the payments before it, and none of the others. Payments between regions are not looked up, and
-//! neither is anything after a cluster was restored.
+//! Each lookup and each payment must take effect at one instant between its request and its answer. A
+//! lookup must find all transfers of the payments before its instant, and no others. Payments between
+//! regions are never looked up, and lookups stop once a cluster was restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use crate::chance::Chance;
 use crate::stack::bank::payment_of;
 use crate::verdict::Broken;
 
-/// The number of the latest payments from which a lookup chooses.
+/// A lookup chooses among this many of the latest payments.
 const RECENT: usize = 24;
 
 struct Lookup {
     sent_at: u64,
     answered_at: u64,
-    /// The payments that it asked for, and whether it found each.
+    /// The payments that the lookup asked for, each with whether it was found.
     payments: Vec<(usize, bool)>,
 }
 
@@ -41,8 +41,8 @@ struct Instant {
     unplaced_predecessors: usize,
 }
 
-/// Orders the payments and lookups topologically, each as early as possible. Returns the index of one that cannot
-/// be placed.
+/// Orders the payments and lookups topologically, each as early as possible. Returns the index of a
+/// payment or lookup that cannot be placed, if there is any.
 fn misplaced(instants: &mut [Instant]) -> Option<usize> {
     let is_free = |at: &usize| instants[*at].unplaced_predecessors == 0;
     let mut free = Vec::from_iter((0..instants.len()).filter(is_free));
@@ -80,7 +80,7 @@ impl Payments {
         ids
     }
 
-    /// Records the answer to a payer's lookup, and checks that it has whole chains.
+    /// Records the answer to a payer's lookup, and checks that it contains no partial chain.
     pub(in crate::stack) fn looked_up(
         &mut self,
         payer: usize,

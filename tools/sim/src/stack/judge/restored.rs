@@ -2,11 +2,12 @@
 //!
 //! - A restore leaves no payment within one cluster partial.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
-//!   partial. It is partial only if a part was lost, and never because a part was voided.
-//! - No part of a posted payment is voided, unless its deciding group or its home group (its first
-//!   group in the client's region) has lost its own transfers. A second restore can then bring back a
-//!   reservation, which is voided because the group with the loss has recorded an abort.
-//! - Every two regions record the same debts with each other, and none reports a loss any more.
+//!   partial. A payment may be partial because a part was lost, but never because a part was voided.
+//! - No part of a posted payment is voided, with one exception. A restore may lose the payment's
+//!   transfers in its deciding group or its home group (its first group in the client's region), and
+//!   that group then records an abort. If a second restore brings back a reservation in another group,
+//!   that reservation is voided.
+//! - Every two regions record the same debts with each other, and no region still reports a loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,7 @@ use crate::world::World;
 
 const SETTLED: &str = "regions agree after a reconciliation";
 
-/// Returns the transaction of each transfer that is reserved in a ledger, by the transfer's id.
+/// Returns, by transfer id, the open transaction of each transfer that is reserved in a ledger.
 fn reserved(ledger: &Ledger) -> BTreeMap<u128, OpenTransaction> {
     let transfers = open_transactions(ledger).into_iter().flat_map(|open| {
         let ids = (0..).map(move |event| reservation_id(open.number.get(), event));
@@ -65,8 +66,8 @@ impl Payment {
 }
 
 impl Payments {
-    /// Checks that a payment will become complete if a restored cluster has posted a part of it. The
-    /// other parts must be posted too, or be reserved with a recorded decision to post.
+    /// Checks that a payment will become complete if any part of it is posted in a restored cluster.
+    /// The other parts must be posted too, or be reserved with a recorded decision to post.
     pub(in crate::stack) fn judge_chains(
         &self,
         cluster: usize,
@@ -91,7 +92,7 @@ impl Payments {
         Ok(())
     }
 
-    /// Records that a cluster continues with these ledgers from its backup.
+    /// Records that a cluster was restored from its backup, and now has these ledgers.
     pub(in crate::stack) fn restored_to(
         &mut self,
         world: &World,
@@ -161,8 +162,8 @@ impl Stack {
         // A tombstone is the abort record of a part that was never reserved, so it has no events.
         let (tombstones, mut voided): (Vec<_>, Vec<_>) =
             voids.partition(|(_, part)| part.events == 0);
-        // A part that was voided because one of its own transfers failed is allowed. A retry may
-        // have resent a lost part, which the ledger then refused.
+        // A part may be voided if one of its own transfers failed. A retry may have resent a lost part,
+        // which the ledger then refused.
         voided
             .retain(|(scope, _)| world.newest(*scope, |it| has_objected(it, number)) != Some(true));
         let map = self.bank.map(false);

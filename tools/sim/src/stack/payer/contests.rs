@@ -1,7 +1,7 @@
 //! Lets clients race to use one transfer id in the ledgers of different groups, and checks that at most one wins.
 //!
-//! Such a *contested* transfer moves nothing, so it disturbs no payment. Half of them name a missing account, so
-//! they fail but still use up their ids.
+//! Such *contested* transfers move no money, so they disturb no payment. Half of them name a missing
+//! account, so they fail but still use up their ids.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ use crate::world::World;
 /// The lowest contested id.
 const FIRST: u128 = 1 << 100;
 
-/// The time for which the payers race for one id. A payer that comes late therefore also sends ids that were used
-/// long ago.
+/// The time for which the payers race for one id. The id depends on the time, so a payer that joins
+/// late sends an id that was used well before.
 const ID_NS: u64 = 500 * MILLISECOND;
 
 pub(in crate::stack) const fn is_contested(id: u128) -> bool {
@@ -41,7 +41,7 @@ pub(in crate::stack) fn transfer(
 ) -> Transfer {
     let groups = world.plan.asked.topology.clusters[cluster].groups;
     let group = chance.below(groups);
-    // The checker of the rules expects every booked transfer to be a payment, so with rules the transfer must fail.
+    // The rules' checker expects every booked transfer to be a payment, so with rules this transfer must fail.
     let debit = match world.plan.has(Trait::Rules) || chance.permille(500) {
         true => id,
         false => account_id(group, 0),
@@ -51,8 +51,8 @@ pub(in crate::stack) fn transfer(
 }
 
 impl Stack {
-    /// Sometimes changes the cluster's setting for which ids must be unique across groups. The request is sent
-    /// once, and may get lost.
+    /// Sometimes changes the cluster setting that says which kinds of id must be unique across groups.
+    /// The request is sent once, and may get lost.
     pub(in crate::stack) fn choose_unique_ids(&mut self, world: &mut World) {
         if !self.chance.permille(200) {
             return;

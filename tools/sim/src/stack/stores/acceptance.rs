@@ -1,9 +1,9 @@
-//! The operator's acceptance of lost rows, as `quorate backup accept-loss` carries it out, and its checks.
+//! Simulates an operator who accepts the loss of rows with `quorate backup accept-loss`, and checks the results.
 //!
 //! - Every range of rows that a leader reports as lost includes a chapter (a file of old history) of
 //!   which no copy exists.
-//! - An old transfer is missed by a lookup or created again only if such a range covers its id and
-//!   its time.
+//! - A lookup may miss an old transfer, and a retry may create it again, only if such a range covers
+//!   the transfer's id and time.
 
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
 use ledger::lost_rows::{LossReport, LostRows};
@@ -20,21 +20,21 @@ use crate::verdict::{Broken, Scope};
 
 const WAY_OUT: &str = "a loss can be accepted";
 
-/// Returns the height of the index volume that a file belongs to, or 0 for a chapter. A volume of
-/// height 1 indexes eight chapters, and a higher one eight volumes. File numbers are described in
-/// docs/internals/formats-ledger.md.
+/// Returns the height of the index volume that a file belongs to, or 0 for a chapter.
+///
+/// A volume of height 1 indexes eight chapters, and a higher volume indexes eight volumes. File numbers
+/// are described in docs/internals/formats-ledger.md.
 const fn height_of(file: u64) -> u64 {
     file >> 59 & 15
 }
 
 impl StoreRun<'_> {
-    /// Returns whether a file contains or indexes rows whose loss was accepted.
+    /// Returns whether a file contains or indexes rows that the operator has accepted as lost.
     pub(super) fn is_given_up(&self, file: File) -> bool {
         self.losses_in(file.0, file.1).next().is_some()
     }
 
-    /// Returns whether a file is an index over eight chapters (a volume of height 1) of which some, but
-    /// not all, are lost.
+    /// Returns whether a file is an index volume of height 1 that covers both lost and surviving chapters.
     pub(super) fn is_irreplaceable(&self, file: File) -> bool {
         let is_gap = |loss: &LostRows| (loss.first.get() | loss.end.get()).is_multiple_of(8);
         let mut losses = self.losses_in(file.0, file.1);
@@ -52,7 +52,7 @@ impl StoreRun<'_> {
             .filter(move |loss| loss.first < first + (1 << bits) && loss.end > first)
     }
 
-    /// Accepts the loss of the rows that a group's leader cannot find, and then reads some of them.
+    /// Accepts the loss of the rows that a group's leader cannot find, and then reads some of those rows.
     pub(super) fn accept_loss(&mut self, group: u64) -> Result<(), Broken> {
         let (end, mut offered) = (self.world.now + SETTLED_NS, Vec::<LostRows>::new());
         while offered.is_empty()

@@ -1,12 +1,10 @@
 //! Tracks which disks have an intact copy of each chapter (an immutable file of history), and checks
 //! every removal of a copy.
 //!
-//! - A node removes a chapter of old history only while its own store has an intact copy that the
-//!   keys can decrypt. The node is not blamed if a fault destroys that copy just after the node has
-//!   read it.
+//! - A node removes a chapter of old history only while the node's object store has an intact copy that the keys can
+//!   decrypt. The node is not blamed if a fault destroys that copy just after the node has read it.
 //! - No node deletes the store's last intact copy of a chapter.
-//! - No node changes the store of another timeline, that is, of a cluster with a different line of
-//!   descent.
+//! - No node changes a store that belongs to an unrelated cluster (another *timeline*).
 //!
 //! A chapter's true content is that of the first copy seen on any disk. No check here relies on the
 //! product's own reports.
@@ -25,8 +23,8 @@ use crate::stack::SECOND;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The longest time between a node's read of the store's copy and the removal of its own, without
-/// and with faults that delay the node.
+/// The longest time from when a node reads the store's copy of a file until it removes its local copy.
+/// The next constant applies if faults delay the node.
 const FRESH_NS: u64 = 2 * SECOND;
 const FRESH_IF_DELAYED_NS: u64 = 45 * SECOND;
 
@@ -37,7 +35,8 @@ pub(super) struct Copies {
     /// The hash of each chapter's true content.
     hashes: BTreeMap<File, u64>,
     disks: BTreeMap<usize, Disk>,
-    /// The files that the present store is known to have had. Only faults can have removed them.
+    /// The files that the present store is known to have had. If such a file is missing, a fault must
+    /// have removed it.
     pub(super) stored: BTreeSet<Version>,
 }
 
@@ -47,11 +46,11 @@ struct Disk {
     /// The number of steps that the node's local file stores had performed when they were last
     /// inspected.
     steps: Option<u64>,
-    /// Each chapter, and whether it belongs to the old history and not to a snapshot.
+    /// Each chapter, with a flag that is true if it belongs to the old history rather than to a snapshot.
     chapters: BTreeMap<File, bool>,
 }
 
-/// Returns the chapters on a disk, each with whether it belongs to the old history.
+/// Returns the chapters on a disk, each with a flag that is true if it belongs to the old history.
 pub(super) fn chapters_on(disk: &MemoryStore) -> impl Iterator<Item = (Name, bool)> {
     let old = disk.retired().into_iter().map(|(name, _)| (name, true));
     let all = old.chain(disk.names().into_iter().map(|name| (name, false)));
@@ -65,7 +64,7 @@ pub(super) fn version_on(disk: &MemoryStore, name: Name) -> Version {
 }
 
 impl Copies {
-    /// Returns whether the true content of a chapter is among these.
+    /// Returns whether `versions` contains this chapter with its true content.
     pub(super) fn is_among(&self, file: File, versions: &BTreeSet<Version>) -> bool {
         (self.hashes.get(&file)).is_some_and(|hash| versions.contains(&(file, *hash)))
     }
@@ -99,13 +98,13 @@ impl Copies {
         disk.chapters.remove(&(name.group, name.number));
     }
 
-    /// Looks at all disks afresh, because a fault has replaced some.
+    /// Inspects all disks again, because a fault has replaced some of them.
     pub(super) fn forget_disks(&mut self, world: &World) {
         self.disks.clear();
         world.nodes.iter().for_each(|node| drop(self.look(node)));
     }
 
-    /// Returns the intact chapters of old history that have left a node since the last look.
+    /// Returns the intact chapters of old history that a node has removed since the previous call.
     fn look(&mut self, node: &Node) -> Vec<File> {
         let known = self.disks.entry(node.number).or_default();
         let steps = Some(node.stores.iter().map(MemoryStore::steps).sum());

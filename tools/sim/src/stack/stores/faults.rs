@@ -1,5 +1,5 @@
-//! The faults of a world whose store loses objects. The seed enables some of the kinds in [`Loss`],
-//! beside the usual kinds that the world allows.
+//! The faults of a world whose store loses objects. The seed enables some of the kinds in [`Loss`], in
+//! addition to the usual kinds that the world allows.
 
 use machine::old_history::INDEX_FILES;
 
@@ -11,14 +11,14 @@ use crate::plan::Plan;
 use crate::stack::{MILLISECOND, SECOND};
 use crate::verdict::Broken;
 
-/// A fault that takes a copy of old history away.
+/// A fault that destroys or hides a copy of old history.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
     Lose,
     Damage,
     Swap,
     Hide,
-    /// All objects are hidden at once, and the store keeps what it is sent meanwhile.
+    /// All objects are hidden at once. The store keeps the objects that are written meanwhile.
     HideAll,
     Unmount,
     /// A file of old history on a node's disk is damaged or removed.
@@ -39,13 +39,14 @@ pub(super) struct Faults {
     losses: Vec<(Loss, &'static str)>,
     /// The mean time between two faults.
     gap_ns: u64,
-    /// True if faults may destroy a chapter that no disk has. Without this, most runs lose no row.
+    /// True if faults may destroy the store's copy of a chapter that is on no disk. Without this, most
+    /// runs lose no row.
     takes_last_copies: bool,
     /// The scheduled ends of object store faults. An entry without a kind makes hidden objects
     /// visible again.
     ends: Vec<(u64, SimObjectStore, Option<Kind>)>,
     /// True if a fault may have delayed a node between reading the store's copy of a file and removing
-    /// its own.
+    /// its local copy.
     pub(super) has_delayed: bool,
     /// True if nodes may have written to a store whose objects were all hidden.
     pub(super) has_hidden_all: bool,
@@ -80,7 +81,7 @@ impl StoreRun<'_> {
         self.load.add(self.chance.between(1, 2) * VOLUME_ROWS);
     }
 
-    /// Ends all faults. What they have destroyed stays destroyed.
+    /// Ends all faults. Data that the faults have destroyed is not brought back.
     pub(super) fn end_faults(&mut self) -> Result<(), Broken> {
         if !std::mem::take(&mut self.faults.is_on) {
             return Ok(());
@@ -103,7 +104,7 @@ impl StoreRun<'_> {
         if !self.faults.is_on || self.chance.below(self.faults.gap_ns) >= STEP_NS {
             return;
         }
-        // Each fault has its own random stream, so that leaving one out changes no other.
+        // Each fault has its own random stream, so that omitting one fault does not change the others.
         let (number, world) = (self.world.struck, &mut *self.world);
         world.struck += 1;
         world.random = Chance::named(world.plan.seed.wrapping_add(number << 32), "faults");
@@ -141,7 +142,7 @@ impl StoreRun<'_> {
         self.faults.ends.push((end, self.store.clone(), kind));
     }
 
-    /// Returns `None` if the fault finds nothing to strike.
+    /// Injects a loss. Returns `None` if there is nothing to which it applies.
     fn strike(&mut self, loss: Loss) -> Option<()> {
         self.copies.note_stored(&self.store);
         match loss {

@@ -1,11 +1,11 @@
 //! Checks a cluster whose store has lost objects, once the faults have ended.
 //!
 //! - A node that reports no problem has every old row on its disk or in its own store.
-//! - Nodes with different stores make the cluster unhealthy.
-//! - With the right settings, the store gets back every file that a node has or that can be rebuilt
-//!   from the log, a node without a disk limit gets back all its files, and the cluster is healthy.
-//! - Rows that nobody has are reported.
-//! - In the end the backup can restore all rows, and also the state at an early time of the run unless
+//! - If the nodes are configured with different stores, the cluster is reported as unhealthy.
+//! - With the right settings, the cluster becomes healthy. The store gets back every file that some
+//!   node has or that can be rebuilt from the log. A node without a disk limit gets back all its files.
+//! - Rows of which no copy exists are reported as lost.
+//! - In the end the backup can restore all rows. It can also restore an early time of the run, unless
 //!   that time has expired.
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ use crate::world::World;
 /// The time for which a check must pass without a break, so that a report that flickers fails.
 const STEADY_NS: u64 = 3 * SECOND / 2;
 
-/// The time between two readings of `status` by an operator who waits for health.
+/// The interval at which the operator reads `status` while waiting for the cluster to become healthy.
 const ADVICE_NS: u64 = 15 * SECOND;
 
 const TRUE: &str = "health is true of old rows";
@@ -57,8 +57,8 @@ impl World {
 }
 
 impl StoreRun<'_> {
-    /// Returns the chapters (immutable files) of old history, except those whose loss the operator has
-    /// accepted.
+    /// Returns the chapters (immutable files) of old history, except those that the operator has
+    /// accepted as lost.
     pub(super) fn old_chapters(&self) -> Vec<File> {
         let of_group = |Scope { group, .. }| {
             let end = self.world.horizon_of(group) / SMALL_CHAPTER_ROWS as u64;
@@ -68,7 +68,7 @@ impl StoreRun<'_> {
         all.filter(|file| !self.is_given_up(*file)).collect()
     }
 
-    /// Returns the chapters of old history of which no disk and no store has an intact copy.
+    /// Returns the chapters of old history that have no intact copy on any disk or in any store.
     pub(super) fn gone(&self) -> Vec<File> {
         let mut stored = self.store.readable();
         stored.extend(
@@ -80,7 +80,7 @@ impl StoreRun<'_> {
         self.only_beyond(&stored)
     }
 
-    /// Returns the old chapters that are neither on a disk nor among these objects.
+    /// Returns the old chapters that have no intact copy on any disk or in `stored`.
     pub(super) fn only_beyond(&self, stored: &BTreeSet<Version>) -> Vec<File> {
         let mut gone = self.old_chapters();
         gone.retain(|file| {
@@ -89,7 +89,7 @@ impl StoreRun<'_> {
         gone
     }
 
-    /// Lets the world run until a check passes steadily.
+    /// Lets the world run until a check has passed continuously for `STEADY_NS`.
     fn await_steady(&mut self, check: impl Fn(&Self) -> Result<(), Broken>) -> Result<(), Broken> {
         let (began, mut failed_at) = (self.world.now, self.world.now);
         while self.world.now < failed_at + STEADY_NS {
@@ -153,7 +153,7 @@ impl StoreRun<'_> {
         }
     }
 
-    /// Ends the faults, and waits until the cluster is whole again. Accepts the losses that it reports.
+    /// Ends the faults, and waits until the cluster has repaired itself. Accepts the losses that the cluster reports.
     pub(super) fn settle(&mut self) -> Result<(), Broken> {
         self.end_faults()?;
         loop {
@@ -241,9 +241,10 @@ impl StoreRun<'_> {
         Ok(())
     }
 
-    /// Checks that an index file which the store has lost is uploaded again from a disk that still has
-    /// it. This applies to an index that covers both lost and surviving chapters, because a restore
-    /// cannot rebuild it.
+    /// Checks that an index file is uploaded again if the store has lost it and a disk still has it.
+    ///
+    /// The check covers only indexes over both lost and surviving chapters, because a restore cannot
+    /// rebuild those.
     fn judge_irreplaceable_indexes(&self) -> Result<(), Broken> {
         let stored = self.store.readable();
         let mut missing = self.copies.stored.difference(&stored);

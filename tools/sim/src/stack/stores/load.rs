@@ -1,8 +1,8 @@
 //! The requests of a world whose store loses objects.
 //!
-//! One client sends batches of valid transfers, one after the other, so the n-th transfer of a group is
-//! its n-th row, until some transfer is booked twice. A second client repeats and reads old transfers.
-//! The third is the operator's.
+//! One client sends batches of valid transfers, one after the other. The n-th transfer of a group is
+//! therefore the group's n-th row, until some transfer is booked twice. A second client repeats and
+//! reads old transfers. A third client sends the operator's requests.
 
 use std::collections::BTreeMap;
 
@@ -31,10 +31,10 @@ const ACCOUNTS: u64 = 4;
 pub(super) struct Load {
     chance: Chance,
     has_random_ids: bool,
-    /// The share of steps with a request for an old transfer, in permille. Without such requests
-    /// only the scrub can find a loss.
+    /// The probability that a step sends a request for an old transfer, in permille. Without such
+    /// requests, only the scrubber can find a loss.
     old_permille: u64,
-    /// The number of transfers that each group has been sent, and that each is to get.
+    /// The number of transfers that were sent to each group. The next field is the number that each group should get.
     sent: Vec<u64>,
     wanted: u64,
     /// The group and the row of each transfer that is to be repeated.
@@ -75,7 +75,7 @@ impl Load {
         self.wanted += transfers;
     }
 
-    /// Schedules the transfers of these rows to be sent again.
+    /// Schedules a repeat of the transfers that are stored in these rows.
     pub(super) fn repeat(&mut self, group: u64, rows: [u64; 3]) {
         self.repeats.extend(rows.map(|row| (group, row)));
     }
@@ -125,7 +125,7 @@ impl Load {
         }
     }
 
-    /// Sends a request that is not repeated, and returns its number.
+    /// Sends an operator's request without retries, and returns its number.
     pub(super) fn send_for_operator(
         &mut self,
         world: &mut World,
@@ -141,8 +141,8 @@ impl Load {
         is_idle(world, OPERATOR)
     }
 
-    /// Returns the group, the id and the original timestamp of each old transfer that the ledger
-    /// has forgotten, which means that a lookup or a retry did not return that timestamp.
+    /// Returns the group, the id and the original timestamp of each old transfer that the ledger has
+    /// forgotten. A transfer counts as forgotten if a lookup or a retry did not return that timestamp.
     pub(super) fn forgotten(world: &World) -> Vec<(u64, u128, u64)> {
         let (mut timestamps, mut forgotten) = (BTreeMap::new(), Vec::new());
         let of = |client| {

@@ -1,8 +1,8 @@
 //! The procedures and the mistakes of the operator in a world whose store loses objects.
 //!
 //! The operator destroys a key or a store only when Quorate says that this is safe, so a row that is
-//! lost in this way counts against Quorate. After a mistake the faults end, and health is checked
-//! before the operator puts the settings right.
+//! lost in this way is a bug in Quorate. After a mistake the faults end, and health is checked before
+//! the operator corrects the settings.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -57,7 +57,7 @@ impl Procedure {
         Self::JumpClocks,
     ];
 
-    /// Returns the procedure of a run's first round. It rotates with the seed, so that a few
+    /// Returns the procedure of a run's first round. The choice is round-robin by seed, so that a few
     /// consecutive seeds cover all procedures.
     pub(super) const fn first_of(seed: u64) -> Self {
         Self::ALL[(seed % Self::ALL.len() as u64) as usize]
@@ -95,7 +95,7 @@ impl StoreRun<'_> {
         }
     }
 
-    /// Returns one node or all.
+    /// Chooses at random between a single node and all nodes.
     fn some_nodes(&mut self) -> Vec<usize> {
         match self.chance.permille(500) {
             true => vec![self.chance.place(self.world.nodes.len())],
@@ -111,8 +111,7 @@ impl StoreRun<'_> {
     fn restart(&mut self, nodes: &[usize], change: impl Fn(&mut Node)) -> Result<(), Broken> {
         for &node in nodes {
             self.world.end(node, Ending::Killed, "gets other settings");
-            // The node's latest file removals are checked first, under the settings with which it
-            // made them.
+            // The node's latest file removals are checked first, while the settings from that time still apply.
             self.judge_removals()?;
             change(&mut self.world.nodes[node]);
             self.world.start(node)?;
@@ -121,9 +120,10 @@ impl StoreRun<'_> {
         Ok(())
     }
 
-    /// Does what `status` and the manual say about a store that nodes wrote to while it was hidden or
-    /// unmounted. The store may have been initialised a second time, or have manifests that contradict
-    /// each other.
+    /// Follows the advice of `status` and the manual for a store that nodes wrote to while it was
+    /// hidden or unmounted.
+    ///
+    /// The store may have been initialised a second time, or have manifests that contradict each other.
     pub(super) fn follow_advice(&mut self) -> Result<(), Broken> {
         let status = self.world.status_text(0);
         if status.contains("put that one back, or restart the node") {
@@ -138,8 +138,8 @@ impl StoreRun<'_> {
         }
     }
 
-    /// Returns whether a move to a new store has yet to copy some chapter. Nodes read only one previous
-    /// store, so no further move may begin until all are copied.
+    /// Returns whether the migration to a new store still has chapters to copy. A node reads only one
+    /// previous store, so no further migration may begin until all chapters are copied.
     fn needs_previous_store(&self) -> bool {
         self.world.nodes[0].previous_store.is_some()
             && !self.only_beyond(&self.store.readable()).is_empty()

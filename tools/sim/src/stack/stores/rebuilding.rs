@@ -32,9 +32,10 @@ impl StoreRun<'_> {
             && rows >= (chapter + 1) * SMALL_CHAPTER_ROWS as u64
     }
 
-    /// Returns whether a restore can succeed without this chapter. If the snapshot from which the
-    /// restore starts still references the chapter, the restore needs an older snapshot and the
-    /// whole log after it.
+    /// Returns whether a restore can succeed without this chapter.
+    ///
+    /// If the restore's starting snapshot still references the chapter, the restore needs an older
+    /// snapshot and the whole log after that snapshot.
     pub(super) fn is_restorable_without(&self, group: u64, chapter: u64) -> bool {
         let (last, _) = self.world.last_change(Scope { cluster: 0, group });
         let first_in_state = self.store.inspect(async |store| {
@@ -46,7 +47,7 @@ impl StoreRun<'_> {
             && (first_in_state > Some(chapter) || self.store.unbroken_log_end(group) >= last)
     }
 
-    /// Rebuilds the first chapter that each leader misses. Returns whether one was stored.
+    /// Rebuilds the chapters that each leader lacks. Returns whether any chapter was stored.
     pub(super) fn rebuild(&self) -> bool {
         let rebuild = |scope: Scope| {
             let node = &self.world.nodes[self.world.leader_of(scope)?.0];
@@ -59,8 +60,8 @@ impl StoreRun<'_> {
                 .as_ref()
                 .filter(|it| it.is_same(&self.store))?;
             let file = (scope.group, lost);
-            // All lost chapters of the group are rebuilt. The leader keeps reporting the first one
-            // until its next check, and the production thread continues with the others meanwhile.
+            // All lost chapters of the group are rebuilt. The leader reports only the first lost chapter until its
+            // next check, but the production thread continues with the others meanwhile.
             let gone = self.gone().into_iter().filter(|it| it.0 == file.0);
             let stored = gone.filter(|file| {
                 let mut sources = [own].into_iter().chain(&node.previous_store);
