@@ -53,7 +53,7 @@ pub(crate) fn small_disk(mib: usize) -> Option<PathBuf> {
     if printed.contains("1 passed") && output.status.success() {
         return None;
     }
-    // If the test never started, this process may not create a namespace or mount a file system in it.
+    // If the test never started, this process lacks the right to create a namespace or to mount a file system in it.
     if !printed.contains("running 1 test") {
         crate::skipping::skip("namespaces", complaint);
         return None;

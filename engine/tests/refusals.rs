@@ -1,4 +1,4 @@
-//! Tests that a real node reports a full log, and refuses peers and data folders that do not match its configuration.
+//! Tests that a real node reports a full log, and refuses incompatible peers and data folders.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

@@ -1,4 +1,5 @@
-//! Tests that a ledger with about 2^32 or 2^48 rows gives the same replies as a ledger that starts empty.
+//! Tests that a ledger that grows past 2^32 rows, or nears 2^48 rows, gives the same replies as a ledger that starts
+//! empty.
 //!
 //! The large ledger is restored from a synthetic snapshot whose chapters contain only footers.
 

@@ -96,8 +96,8 @@ impl Run {
             )
         };
         let statuses = fold(self.cluster.call(operation, &[events]));
-        // Retry only in the runs with group splits. Only those use a gateway's coordinator, which accepts a request
-        // twice.
+        // Retry only in the runs with group splits. Only those use a gateway's coordinator, to which a client may send
+        // a request twice.
         if self.cluster.splitter.is_some() && self.random.below(4) == 0 {
             assert_eq!(
                 self.cluster.repeat(operation, &[events]).map(fold).as_ref(),

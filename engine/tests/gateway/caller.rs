@@ -127,7 +127,7 @@ impl Caller {
 
     /// Repeats a request with this number until it is answered, and stores the reply's context.
     ///
-    /// A gateway may ignore the first copy, because it expects a leader that has stopped to answer it.
+    /// Repeats are needed because a gateway may leave the request to the leader's gateway, even if that leader is gone.
     pub(crate) fn repeat_until_answered(&mut self, bytes: &[u8], number: u32) -> (Reply, Bytes) {
         let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         while SystemClock.now() < deadline {

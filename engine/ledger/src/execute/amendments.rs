@@ -1,6 +1,7 @@
 //! Executes amendments. An amendment sets or removes a mark (a label such as `frozen`) of an account or an owner.
 //!
-//! It can also add to a customer's running total, which a rule limits, an amount that the customer has used elsewhere.
+//! An amendment can also record an amount that a customer has used elsewhere. That amount is added to the customer's
+//! running total, on which a rule sets a limit.
 //!
 //! Unlike a change of the rules, an amendment needs no approvers' signatures, because a sanction must take effect at
 //! once. Each amendment uses up its id, and is recorded in the audit trail.

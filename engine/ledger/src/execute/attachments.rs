@@ -132,7 +132,7 @@ impl Books {
         for erasure in erasures {
             let entry = self.account_details.of(erasure.account.get());
             if entry.position != 0 && entry.changed_at < erasure.time {
-                // The erasure enters the digest, so that replicas that have erased different accounts disagree.
+                // Hash the id, so that nodes that have erased different accounts cannot form a cluster.
                 digest.answered(erasure.account.as_bytes());
                 self.change_attachment(digest, erasure.account.get(), &[], times.at(count));
                 count += 1;

@@ -54,7 +54,8 @@ impl Books {
         S::Created
     }
 
-    /// Returns the ledger's state after a change. If the change has no effect, it returns the status for the reply.
+    /// Returns the ledger's state after a change. If the change is refused or has no effect, it returns the status for
+    /// the reply.
     fn changed_state(
         &self,
         mut state: LedgerState,

@@ -149,7 +149,7 @@ pub(crate) fn matches(
 }
 
 /// Returns the amount that the event requests. To request the full pending amount, a client sends 2^128 - 1 in a post,
-/// and as 0 in a void.
+/// and 0 in a void.
 #[inline(always)]
 pub(super) fn requested_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
     let all = if voids { 0 } else { u128::MAX };

@@ -27,8 +27,8 @@ impl Ledger {
         self.secret = Some(secret);
     }
 
-    /// Tells this replica when the attachment of an account that a split has moved away is erased. The replica must
-    /// know, because its log still contains the attachment's key.
+    /// Gives this replica the node's list of erasures for accounts that splits have moved away. The replica needs the
+    /// list, because its log still contains the keys of the erased attachments.
     pub fn follow_erasures(&mut self, moved: Arc<MovedErasures>) {
         self.moved_erasures = Some(moved);
     }

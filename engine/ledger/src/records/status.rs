@@ -259,10 +259,10 @@ statuses! {
         OverflowsCredits = 52, "overflows_credits";
         /// The transfer's expiry time would exceed the largest timestamp, 2^63 - 1.
         OverflowsTimeout = 53, "overflows_timeout";
-        /// The debit account's debits would exceed its credits by more than its credit limit, if it has one. The
+        /// The debit account's debits would exceed its credits by more than its credit limit (0 by default). The
         /// transfer's id cannot be used again.
         ExceedsCredits = 54, "exceeds_credits";
-        /// The credit account's credits would exceed its debits by more than its credit limit, if it has one. The
+        /// The credit account's credits would exceed its debits by more than its credit limit (0 by default). The
         /// transfer's id cannot be used again.
         ExceedsDebits = 55, "exceeds_debits";
         /// The group has reached its limit of unresolved pending transfers. TigerBeetle does not

@@ -657,7 +657,7 @@ fn read_page(
     let times = changes.iter().map(|(change, _)| change.event.timestamp);
     let newest = times.map(|time| time.get()).fold(0, u64::max);
     let older = accounts.partition_point(|one| one.timestamp <= newest);
-    // If an account is newer than the last change, an unread change between the two reads may precede it.
+    // An account that is newer than the last change may also follow a change that was made between the two reads.
     let has_gap = older < accounts.len()
         && changes.len() < rows
         && id.is_none()

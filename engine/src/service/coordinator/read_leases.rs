@@ -41,7 +41,7 @@ struct ReadLease {
     request: u64,
     /// The client identity under which the read lease was requested.
     origin: Origin,
-    /// The connection on which the reply was sent, once the request has ended.
+    /// The client connection on which the request has ended, or `None` while the request is in progress.
     ended_on: Option<ClientConnectionId>,
     /// The template for the head of each request about this lease. Its id is not set.
     head: RequestHead,

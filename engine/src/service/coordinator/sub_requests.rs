@@ -27,10 +27,9 @@ use crate::service::region::remote::RemoteRegions;
 use node::client::leaders;
 use node::telemetry::gateway::Counters;
 
-/// The placeholder in place of a client request's id, for a sub-request whose answer no client waits for, such as a
-/// keep-alive.
+/// A sub-request has this value as its client request's id if no client waits for the answer, as for a keep-alive.
 pub(super) const UNAWAITED: u64 = u64::MAX;
-/// The placeholder in place of a client request's id, for a call that a background service has made.
+/// A sub-request has this value as its client request's id if it is a call of a background service.
 pub(super) const CALL: u64 = u64::MAX - 1;
 
 /// The part of a client request that one group answers.

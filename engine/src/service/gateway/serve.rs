@@ -34,8 +34,8 @@ pub(crate) const WAKER: Token = Token(usize::MAX - 1);
 /// number grows when nodes join.
 const CLIENTS: usize = 1 << 24;
 const EVENTS: usize = 1024;
-/// The polling interval while the listener fails, no receive buffer is free, or the map of regions has not been checked
-/// yet. No event signals the end of these conditions.
+/// The polling interval while the listener fails, no receive buffer is free, or the gateway waits for the check of its
+/// first map of regions. No event signals the end of these conditions.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// Everything that one thread of the gateway owns.

@@ -16,8 +16,8 @@
 //!   sent again in a request without a session.
 //! - A write that was executed cannot leave its session. If its reply is long overdue, as when its group or a site has
 //!   failed, a new session takes the place of that *stalled* one. The new sessions do not stall as well, because the
-//!   client holds back further writes to an unresponsive group, and a leader answers "busy" to writes that would wait
-//!   for a failed site.
+//!   client holds back further writes to an unresponsive group, and a leader defers writes that would wait for a failed
+//!   site.
 //! - Callers that share the client take turns with their reads.
 //! - If a call repeats an earlier call that is still waiting, it is sent only after the earlier call has ended.
 //! - If no session can be registered, all queued calls fail at once.

@@ -102,7 +102,7 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Returns a handle to a polled worker. The worker gets a turn after each call of `wake`.
+    /// Returns a handle to a worker, which gets a turn after each call of `wake`.
     pub(super) fn of(work: &Work, wake: Wake) -> Self {
         Self {
             handle: Handle::new(Arc::clone(&work.queue), wake),

@@ -70,7 +70,7 @@ impl LocalLedgers {
     }
 }
 
-/// Returns whether `new` assigns a ledger to another region that the cluster `own` could use under `old`.
+/// Returns whether `new` gives another region any ledger that the cluster `own` could use under `old`.
 pub(super) fn gives_away(old: Option<&Regions>, new: &Regions, own: u64) -> bool {
     let regions = old.into_iter().chain([new]).flat_map(|map| &map.all);
     let ranges = regions.flat_map(|region| &region.ledgers);

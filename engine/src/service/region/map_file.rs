@@ -3,8 +3,8 @@
 //!
 //! - The file is used only when two consecutive reads find the same bytes, because a half-written map
 //!   is often valid too.
-//! - A map is refused if it would leave open payments undecided. It is checked again at every read, because those
-//!   payments may have ended.
+//! - A refused map is checked again at every read. One reason for a refusal is that the map would leave open payments
+//!   undecided, and those payments may have ended since.
 //! - The data folder keeps the last map that has passed the checks, so a restart does not get around them.
 //! - If the folder has no map, the gateway waits until the map in the file has been checked. A cluster that has already
 //!   had payments with other regions does not wait, because it has used a map before, and its payments must go on.
