@@ -27,7 +27,7 @@ pub enum Freshness {
     WithinMs(u32),
 }
 
-/// The extra copies that a write needs, beyond a commit quorum, before it is acknowledged.
+/// A requirement on the copies of a write. The write is acknowledged once it is committed and meets this requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {

@@ -170,8 +170,8 @@ impl Dialer {
         });
     }
 
-    /// Sets the further peers on `node`, which are the cores whose number differs from this core's, and their
-    /// addresses.
+    /// Sets the further peers that this core dials on `node`, each with its address. A further peer is a core whose
+    /// number differs from this core's.
     ///
     /// If `is_second` is true, this core delays its attempts so that those peers can connect first.
     pub(crate) fn set_further(

@@ -20,7 +20,7 @@ pub(crate) const fn compare(own: u64, other: u64) -> Result<(), Refusal> {
 /// same one.
 ///
 /// By default a client learns the id from the first node that knows a leader, and from then on refuses nodes with
-/// another id. A stray node at a reused address has no leader, so a new client does not adopt that node's id.
+/// another id. A lone node at a reused address knows no leader, so a new client does not adopt that node's id.
 #[derive(Clone, Debug, Default)]
 pub struct ExpectedFounding {
     id: Arc<AtomicU64>,

@@ -2,7 +2,7 @@
 //! created.
 //!
 //! - The segments in use have consecutive sequence numbers. Only the oldest is ever retired, so a superseded record
-//!   always disappears before the record that superseded it.
+//!   never outlives the record that superseded it.
 //! - A retired file is reused only after a durable block has declared its segment unneeded.
 //! - Two free files are reserved: one for moving live records out of the oldest segment, and one for opening the log. A
 //!   full log can therefore be opened, and can free space by releasing entries. Ordinary appends are refused while the

@@ -1309,8 +1309,8 @@ impl<D: Device> Wal<D> {
 
     /// Returns whether an entry that a read found damaged can still be repaired in place.
     ///
-    /// Only the scrubber starts repairs, so the result is false if the scrubber is disabled. It is also false if the
-    /// entry was already lost when the log was opened, because the index has no position for such an entry.
+    /// Only the scrubber reports blocks for repair, so the result is false if the scrubber is disabled. It is also
+    /// false if the entry was already lost when the log was opened, because the index has no position for that entry.
     #[must_use]
     pub fn may_be_repaired(&self, group: u64, index: u64) -> bool {
         let position = self.index.group(group).and_then(|one| one.position(index));

@@ -36,9 +36,9 @@ pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 
 /// Opens the input of a command, which may have at most `bytes_max` bytes.
 ///
-/// If the input is a regular file, that file is returned. Any other input can be read only once, so it is copied to
-/// `copy`, without a timeout. Without a path, the function reads standard input directly, because a socket cannot be
-/// reopened by name.
+/// If `path` names a regular file, that file is returned. Any other input can be read only once, so it is copied to
+/// `copy`, without a timeout. Without a path, the input is standard input. It is read through its descriptor, because
+/// it may be a socket, which cannot be reopened by name.
 ///
 /// # Errors
 /// Returns the system's error, or `FileTooLarge`.

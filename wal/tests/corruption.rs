@@ -492,10 +492,10 @@ struct Found {
     with_older: u64,
 }
 
-/// Takes each write that later writes prove to be durable.
+/// Checks that recovery reports every missing entry above index `given_up` after a lost or misdirected write.
 ///
-/// Simulates the loss of that write, and its misdirection onto each of the other such writes. Checks that recovery
-/// reports every missing entry above index `given_up`.
+/// It tries each write that later writes prove to be durable. That write is lost in one case, and in the other cases
+/// lands on each of the other such writes.
 fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found) {
     let whole = open(&MemoryDisk::from_image(SEGMENT_BYTES, disk.image()));
     let all: BTreeMap<u64, Made> = whole

@@ -111,7 +111,7 @@ impl fmt::Debug for FileKeeper {
 }
 
 impl FileKeeper {
-    /// The size limit of a key file, in bytes.
+    /// A key file must be smaller than this many bytes.
     pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
     /// The permission bits that a key file must not have. The file's Unix group may read it, because that

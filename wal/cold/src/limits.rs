@@ -19,8 +19,8 @@ pub(crate) const GET_BYTES: u64 = 8 << 20;
 /// The maximum size in bytes of a wrapped data key.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 512;
 
-/// The maximum number of segments in a manifest that may not be split into pages. Older releases cannot read a longer
-/// manifest.
+/// The maximum number of segments in a manifest, unless the caller allows splitting it into pages. Older releases
+/// cannot read a longer manifest.
 pub const MANIFEST_SEGMENTS_MAX: usize = 1 << 16;
 
 /// The number of segments in a full leaf page of a manifest.

@@ -12,7 +12,7 @@ const NEGLIGIBLE: u64 = 1_024;
 /// Returns the lowest size limit for merged files that allows these segments to be merged.
 ///
 /// Together they must fit the limit, and none may exceed a quarter of it. Returns `None` if the segments are not
-/// adjacent or their expiry times differ too much.
+/// adjacent, have different kinds of retention, or expire too far apart.
 ///
 /// A segment that is larger than all the others together is merged only if it is tiny (see
 /// `NEGLIGIBLE`). Apart from that case, each merge at least doubles the size of the segment that holds

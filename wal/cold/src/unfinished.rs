@@ -7,7 +7,7 @@
 //!   submitted later, the file is uploaded from the start.
 //! - An aborted upload is forgotten only when the store confirms the abort.
 //! - If a process dies before it has recorded an upload, that upload remains in the store. A lifecycle rule of the
-//!   bucket should remove them, as docs/reference/buckets.md advises.
+//!   bucket should remove such uploads, as docs/reference/buckets.md advises.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -520,8 +520,8 @@ impl MemoryDisk {
         (inner.watermarks.seen, inner.watermarks.on_disk) = (watermarks.clone(), watermarks);
     }
 
-    /// Replaces all slots and watermarks by those of `earlier`, a result of [`MemoryDisk::after_crash`]. Recovery does
-    /// not regard the disk as a copy afterwards, as it does after `exchange_all`.
+    /// Replaces all slots and watermarks by those of `earlier`, a result of [`MemoryDisk::after_crash`]. Unlike
+    /// `exchange_all`, this function does not make the disk look like a copy to recovery.
     pub fn revert_to(&self, earlier: &Self) {
         self.exchange_all(earlier.image(), earlier.marks());
         let is_copy = earlier.lock().watermarks.is_copy;

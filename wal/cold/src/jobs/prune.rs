@@ -3,8 +3,7 @@
 //!
 //! A checkpoint is a manifest edit that names the root of a tree of pages. Each page is written for one edit, whose
 //! number is in the page's name. Only that edit can add the page to the tree. So if a checkpoint's tree lacks an older
-//! page, all later trees lack it too. Such a page can be deleted at once, without an edit that first marks it for
-//! deletion.
+//! page, all later trees lack it too. Such a page can be deleted without an edit that first marks it for deletion.
 //!
 //! - The pages of the second-newest checkpoint are kept, because readers fall back on that checkpoint.
 //! - If any page of that checkpoint cannot be read, nothing more is deleted.

@@ -28,7 +28,7 @@ pub(super) struct Partial {
     output: Output,
     /// The copy in memory, if the file is a chapter.
     draft: Option<Draft>,
-    /// True if the archive's background thread generates the file's content, and false if a core supplies it.
+    /// True if the producer thread generates the file's content, and false if a core supplies it.
     pub(super) is_made: bool,
 }
 
