@@ -168,8 +168,8 @@ impl Store {
                 let (mut listed, has_more) = self
                     .list_stored(&in_group(prefix, maker), &in_group(&after, maker))
                     .await?;
-                // The merged page must have no gaps. So it ends where the first of the listings that have further pages
-                // ends.
+                // The merged page must have no gaps. So it ends at the lowest name at which a listing was cut short,
+                // that is, at the end of a page that has a next page.
                 let is_past = |file| {
                     split.is_some_and(|split| (split.first_chapter..INDEX_FILES).contains(&file))
                 };

@@ -247,10 +247,10 @@ impl Store {
         (self.port.list_all(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
-    /// Returns those of `names` that the store lacks. All of them have this prefix. It lists only the part of the
-    /// prefix in which these names lie.
+    /// Returns those of `names` that the store lacks. Every name in `names` must begin with `prefix`.
     ///
-    /// A listing may be stale, so it sends a request for each name that is not listed.
+    /// The function lists only the part of the prefix in which these names lie. A listing may be stale, so it also
+    /// sends a request for each name that is not listed.
     ///
     /// # Errors
     /// Fails if the store fails.

@@ -278,8 +278,10 @@ impl Block {
         (block, content)
     }
 
-    /// Returns whether a stored snapshot still references this block. It does not if the snapshot is gone, or if a
-    /// redaction has replaced the block.
+    /// Returns whether a stored snapshot may still reference this block of its snapshot file.
+    ///
+    /// The result is false if the snapshot is gone, or if a redaction has replaced the block. It is true if the
+    /// snapshot is unreadable.
     pub(crate) async fn is_in(self, store: &Store, state: StateName) -> Result<bool, ObjectError> {
         match StoredState::get(store, state).await {
             Ok(stored) => Ok(stored.archive().snapshot.rows().any(|row| row == self)),

@@ -66,10 +66,10 @@ pub struct OldHistory {
 }
 
 impl<'a> Verification<'a> {
-    /// Begins a verification, which calls `progress` with the number of objects that it has read. Without keys, it
-    /// checks only the checksums of encrypted objects.
+    /// Begins a verification, which calls `progress` with the number of objects that it has read.
     ///
-    /// It then cannot detect missing blocks of snapshots, or files of old history that were swapped with each other.
+    /// Without keys, the verification checks only the checksums of encrypted objects. It then cannot detect missing
+    /// blocks of snapshots, or files of old history that were swapped with each other.
     #[must_use]
     pub fn new(store: &'a Store, has_keys: bool, progress: &'a dyn Fn(u64)) -> Self {
         Self {

@@ -303,7 +303,8 @@ impl Tiering {
         is_true.then_some(()).ok_or(Refusal::MalformedBody)
     }
 
-    /// Records accepted losses. Returns false if it skipped a record that is malformed or already accepted.
+    /// Records accepted losses. Returns false if it skipped a record, for example one that is malformed or already
+    /// accepted.
     pub fn accept_loss(&mut self, records: &[LostRows]) -> bool {
         let (end, mut has_all) = (self.chapters(), true);
         for record in records {

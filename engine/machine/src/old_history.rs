@@ -56,11 +56,10 @@ pub enum FileOrder {
     Remove,
     /// Stores the file with these consecutive pieces in the object store, and reads it back.
     Upload(Vec<Vec<u8>>),
-    /// Lists the chapters in the object store, from this file on. The answer consists of little-endian u64s. The first
-    /// is the file number at which the listing ends (exclusive).
+    /// Lists the chapters in the object store, from this file on. The listing may lack recent uploads.
     ///
-    /// The others are the numbers of the files that the store has, in ascending order. The listing may lack recent
-    /// uploads.
+    /// The answer consists of little-endian u64s. The first is the file number at which the listing ends (exclusive).
+    /// The others are the numbers of the files that the store has, in ascending order.
     List,
 }
 

@@ -406,10 +406,9 @@ impl LeaderState {
     }
 
     /// Probes again, or repeats the snapshot offer, for each live member that has not answered for an election timeout.
-    /// A member that has lost data is probed again too.
     ///
-    /// The leader may have declared that member's log repaired before the member noticed the loss, and in an idle group
-    /// nothing else repeats the declaration.
+    /// A member that has lost data is probed again too. The leader may have declared that member's log repaired before
+    /// the member noticed the loss, and in an idle group nothing else repeats the declaration.
     fn retry(&mut self, now: Time, timeout: u64, commit: Index) {
         if !self.retry_at.is_due(now) {
             return;

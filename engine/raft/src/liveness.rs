@@ -76,10 +76,10 @@ impl Liveness {
         }
     }
 
-    /// Replaces the time at which a node was last heard from, and its grace period. A shard may hear from several cores
-    /// of that node.
+    /// Replaces the time at which a node was last heard from, and its grace period.
     ///
-    /// So before the shard passes this table to a group, it sets the values of the remote core that runs the group.
+    /// A shard may hear from several cores of that node. So before the shard passes this table to a group, it sets the
+    /// values of the remote core that runs the group.
     pub fn replace(&mut self, node: NodeId, heard_at: Time, grace: Grace) {
         if let Ok(at) = self.find(node) {
             (self.nodes[at].at, self.nodes[at].grace) = (heard_at, grace);

@@ -141,19 +141,20 @@ impl NodeFounding {
         !state.is_real && (is_doubted || state.record.original_stores.contains(&store))
     }
 
-    /// Returns whether the node's current or previous object store is known to hold a backup of this cluster.
+    /// Returns what is known about whether the node's current or previous object store holds a backup with this
+    /// cluster's number.
     #[must_use]
     pub fn stored_history(&self) -> StoredHistory {
         let state = self.state();
         state.stored_history.max(state.previous_history)
     }
 
-    /// Records whether the node's previous object store holds a backup of this cluster.
+    /// Records whether the node's previous object store holds a backup with this cluster's number.
     pub fn set_previous_history(&self, previous_history: StoredHistory) {
         self.state().previous_history = previous_history;
     }
 
-    /// Records whether the node's current object store holds a backup of this cluster.
+    /// Records whether the node's current object store holds a backup with this cluster's number.
     pub fn set_stored_history(&self, stored_history: StoredHistory) {
         self.state().stored_history = stored_history;
     }

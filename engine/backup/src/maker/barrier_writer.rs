@@ -1,5 +1,5 @@
 //! Writes barriers to the groups each period, and turns them into drafts of restore points. A *barrier* is a log entry
-//! that makes a group's leader upload its log immediately.
+//! that makes a group's leader upload its log immediately, up to that entry.
 //!
 //! A draft's time T is the earliest time among its new barriers. So in a group with a new barrier, every change up to T
 //! precedes the barrier. Every other group is read *after* all new barriers are written. It keeps its old barrier if

@@ -1,8 +1,8 @@
 //! Deletes the oldest part of a group's backup if that part has an erased attachment that was written below format
 //! level 7. The operator gets advance notice.
 //!
-//! An entry or snapshot of that level cannot be redacted, because its replay needs the attachment or the attachment's
-//! key.
+//! An entry or snapshot from below level 7 cannot be redacted, because its replay needs the attachment or the
+//! attachment's key.
 //!
 //! ```text
 //! copy found -> notice stored -> 30 days pass -> restore points, then snapshots, then the log up to a later snapshot are removed

@@ -46,7 +46,7 @@ impl Replay {
         files.archive.evict(files.store.now(), progress);
     }
 
-    /// Removes the chapters of old history that are newer than the state. A replay to a later time has left them.
+    /// Removes from the archive the chapters that are newer than the state.
     pub(super) async fn trim_later(&self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         for name in (self.chapters.end()..).map(|number| chapter_name(self.group, number)) {
             if !files.holds(name).await? {

@@ -35,10 +35,9 @@ pub enum Order {
     NewestFirst,
 }
 
-/// A read cannot be finished in this attempt. The query should end, because its answer will not be used. The query runs
-/// again once the records are loaded.
+/// A read cannot be finished in this attempt. The query should end, because its answer will not be used.
 ///
-/// If they cannot be loaded, its client gets an error.
+/// The query runs again once the records are loaded. If the records cannot be loaded, the query's client gets an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the records cannot be read in this attempt")]
 #[non_exhaustive]

@@ -414,9 +414,9 @@ impl Reader {
     }
 
     /// Returns the first chapter in `rows`, forwards or backwards, that may contain at least one key from each list of
-    /// keys. `are_common` says that the keys are values that many rows share.
+    /// keys.
     ///
-    /// Not every chapter indexes such values.
+    /// `are_common` says that the keys are values that many rows share. Not every chapter indexes such values.
     pub fn first_with(
         &self,
         rows: Range<usize>,

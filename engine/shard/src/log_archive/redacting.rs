@@ -8,8 +8,8 @@
 //! - The list of a group's erasures is recorded when the purge of the log begins. When the purge ends, the log no
 //!   longer has the affected entries. If a redacted entry is nevertheless used to repair a log block, the block's
 //!   checksums reject it.
-//! - A segment is scanned once after a start, and again only if it has a key whose owner (such as an account) was
-//!   erased since.
+//! - A segment is scanned once after a start, and again only if it has a key of an owner (such as an account) that
+//!   has had data erased since the last scan.
 //! - Zeroing keys does not help if an entry contains erased data as plaintext. With an object store, such an entry is
 //!   uploaded, and the backup's retention decides how long it stays. Without a store, the plaintext is overwritten with
 //!   zeros (*blanked*). The log's first entry, which has no command, is deleted beforehand. A later backup must then

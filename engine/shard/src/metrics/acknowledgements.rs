@@ -74,8 +74,9 @@ impl Acknowledgements {
         }
     }
 
-    /// Returns the proposals that a follower has newly acknowledged. Call it right after `raft` has handled the
-    /// follower's message, with the time at which that message arrived.
+    /// Returns the entries that a follower has newly acknowledged, and how long each proposal among them waited.
+    ///
+    /// Call it right after `raft` has handled the follower's message, with the time at which that message arrived.
     #[inline(never)]
     pub(crate) fn heard(
         &mut self,

@@ -13,8 +13,8 @@
 //! A node also tells its peers from which groups its new groups were split, and which of them it leads. If a parent
 //! group has lost a split's log entry, it thus learns of the loss, and refuses writes until it has repeated the split.
 //! A core sends this report before it takes part in accepting a loss, and before it answers a request for its clock. A
-//! restarted leader cannot write until a majority has sent its clocks, so the report arrives before the parent's first
-//! write.
+//! restarted leader cannot write until it has the clock readings of a majority, so the report arrives before the
+//! parent's first write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};

@@ -211,10 +211,9 @@ fn queue(
     Ok(())
 }
 
-/// Returns whether the state machine's backlog of unwritten state is at its limit. If that is why the state machine is
-/// busy, a write can be queued.
+/// Returns whether the state machine's backlog of unwritten state is at its limit.
 ///
-/// If it is busy for any other reason, the write cannot.
+/// A write can be queued if the state machine is busy for this reason, but not if it is busy for any other reason.
 fn awaits_chapter(replica: &Replica) -> bool {
     let (backlog, limit) = replica.machine.backlog();
     limit > 0 && backlog >= limit

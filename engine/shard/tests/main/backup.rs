@@ -134,7 +134,7 @@ fn no_snapshot_is_stored_before_a_majority_has_confirmed_it() {
     assert!(world.shard(leader).replicas()[0].files.snapshot_index().0 >= index);
     assert!(vault.entry(0, index).is_some() && vault.states().is_empty());
 
-    // The third replica returns and outvotes the leader's corrupt state. The next leader then stores its own snapshot.
+    // The third replica returns, so the followers outvote the leader's state. The next leader stores its own snapshot.
     let wrong = world.shard(leader).replicas()[0].files.snapshot_index().0;
     world.start(absent);
     world.run_until(20 * SECOND, "a state", |_| !vault.states().is_empty());

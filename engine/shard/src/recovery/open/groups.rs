@@ -301,8 +301,8 @@ impl Incomplete {
     }
 }
 
-/// Returns whether a replica has damaged files. Missing chapters that the replica is about to fetch for its snapshot do
-/// not count.
+/// Returns whether a replica has damaged files. The result is false while the replica has no valid state, because it
+/// then only waits for the chapters of its snapshot.
 fn has_unusable_files(replica: &Replica, faults: &[Fault]) -> bool {
     !replica.is_void && (faults.iter()).any(|fault| fault.name.group == replica.group.0)
 }

@@ -430,8 +430,9 @@ fn check_dry_run(shared: &SharedState, change: &DryRun) -> Result<(), OrderError
     })
 }
 
-/// Checks a target's voters against the data residency rules, as far as their sites are known. `stated` has the sites
-/// that the new nodes have reported to the operator's command-line tool.
+/// Checks a target's voters against the data residency rules, as far as their sites are known.
+///
+/// `stated` has the placements (such as the site) that the new nodes have reported to the operator's command-line tool.
 fn check_residency(
     shared: &SharedState,
     replica: &Replica,

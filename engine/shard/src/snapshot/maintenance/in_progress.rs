@@ -44,10 +44,10 @@ impl InProgress {
         )
     }
 
-    /// Returns the piece to offer to the archive next, and whether it is the last. If the group is in `amid_chapter`
-    /// before this attempt has begun, an earlier attempt was interrupted.
+    /// Returns the piece to offer to the archive next, and whether it is the last.
     ///
-    /// The call then discards one piece of that earlier attempt and returns `None`.
+    /// If the group is in `amid_chapter` before this attempt has begun, an earlier attempt was interrupted. The call
+    /// then discards one piece of that earlier attempt and returns `None`.
     pub(super) fn next_piece(
         &mut self,
         replica: &mut Replica,

@@ -59,10 +59,10 @@ impl Acceptance {
         }
     }
 
-    /// Takes part in accepting a loss, after an operator has started a peer's process with that order. An acceptance
-    /// from a new process resets `floor`, the log end that a leader must reach.
+    /// Takes part in accepting a loss, after an operator has started a peer's process with `--accept-loss`.
     ///
-    /// That lets the operator give up on the most up-to-date replica if it does not come back.
+    /// An acceptance from a new process resets `floor`, the log end that a leader must reach. That lets the operator
+    /// give up on the most up-to-date replica if it does not come back.
     pub(super) fn join(own: &mut Option<Self>, process: (NodeId, u64), best: EntryId, now: Time) {
         let is_new = |own: &Self| !own.is_local() && !own.initiators.contains(&process);
         if own.as_ref().is_none_or(is_new) {
