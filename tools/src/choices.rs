@@ -4,7 +4,7 @@
 
 use clap::ValueEnum;
 
-/// The value of `--output`. Only the subcommands that print a single table support CSV.
+/// The value of `--output`. Only the subcommands that print one table have CSV.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     #[default]

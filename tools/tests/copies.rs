@@ -182,7 +182,7 @@ fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
     let new = join(&mut cluster, 3, "");
     change(&cluster, &format!("--copies 3 --add {new}"));
     operator(&cluster).await_health();
-    // Once a node has used `--accept-loss`, it honours that flag again only after a start without the flag.
+    // A start without `--accept-loss` clears any record that this flag is used up, so the flag takes effect below.
     start(&mut cluster, 0, "");
     operator(&cluster).await_health();
     // Nodes 2 and 3 are alone at their sites, so they have every group.

@@ -89,7 +89,7 @@ impl Demo {
     }
 
     /// Carries out the three commands that the demo's welcome text suggests, and returns the transfers that the first
-    /// command lists.
+    /// command sends.
     fn try_commands(&self) -> Value {
         let commands = self
             .welcome

@@ -42,7 +42,8 @@ const PAGE: usize = 2_000;
 /// The number of value dates that are read at once. Each comes with its transfer's attachment.
 const DATES_PAGE: usize = 500;
 
-/// Runs one of this module's functions on the calling thread, and fails if no answer arrives within `time`.
+/// Runs one of this module's functions on the calling thread. It fails if `time` passes without any answer from the
+/// ledger, so the whole work may take longer than `time`.
 pub fn wait_for<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()

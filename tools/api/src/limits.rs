@@ -56,8 +56,8 @@ pub(crate) const VALUE_DATES_BYTES: usize = 4 << 20;
 pub(crate) const REPLY_BYTES_MAX: usize = 48 << 20;
 /// The size limit of a string in a body. The longest attachment fits even if each of its characters is escaped.
 pub(crate) const STRING_BYTES_MAX: usize = 32 << 10;
-/// The most concurrent requests for changes. The same limit applies separately to requests for audits, limits,
-/// amendments and the rules. Each such request has a thread.
+/// The most concurrent requests for changes. Requests for audits, limits, amendments and the rules share a second limit
+/// of the same size. Each such request has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;
 
 /// The time in which a handshake or a body must arrive.

@@ -34,7 +34,7 @@ impl Day {
         Self { times, noon }
     }
 
-    /// Returns the time after which further transfers cannot change a policy's report for the day.
+    /// Returns the time from which on transfers no longer change a policy's report for the day.
     #[must_use]
     pub fn end(&self, policy: &Policy) -> u64 {
         let ends = policy.rules.iter().map(|rule| match &rule.report {

@@ -399,8 +399,11 @@ fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
     rows.collect()
 }
 
-/// Returns whether a folder holds a certificate, or might hold one but cannot be examined. Such a folder must not be
-/// skipped, because `cert list` would then succeed without having checked it.
+/// Returns whether a folder has a holder's certificate or key, or cannot be examined. The authority's own folder does
+/// not count.
+///
+/// A folder that cannot be examined must not be skipped, because `cert list` would then succeed without having checked
+/// it.
 fn may_hold_certificate(dir: &Path) -> bool {
     let is_absent = |path: PathBuf| {
         let kind = path.symlink_metadata().err().map(|error| error.kind());

@@ -213,9 +213,9 @@ fn settled_assignment(
         return Ok(None);
     };
     let open = survey.open(&present).join("; ");
-    // To complete an interrupted change, this command leaves the remaining groups on their present nodes. That is
-    // impossible if the change removes a node or alters the number of copies, in which case the plan's target differs
-    // from the present one.
+    // This command completes an interrupted change by leaving the groups that the change has not reached on their
+    // present nodes. That is impossible if the change removes a node or alters the number of copies, in which case the
+    // plan's target differs from the present one.
     if *plan.target() != present || !open.is_empty() && !arguments.apply {
         return Err(refused(format!(
             "a change is under way, or a group has no leader ({open}); wait for it, or repeat its command if that was interrupted"

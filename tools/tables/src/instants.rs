@@ -247,8 +247,8 @@ impl TypedTime {
         Self { form, zone }
     }
 
-    /// Returns the limit that this time sets for a period: the period's first nanosecond for a start, and its last
-    /// nanosecond for an end.
+    /// Returns the first nanosecond of a period that begins with this time, or the last nanosecond of a period that
+    /// ends with this time or just before it. `bound` selects the case.
     ///
     /// Returns `None` if the period has no such limit, and fails like [`Self::resolve`].
     pub fn bound(&self, bound: Bound, usual: &TimeZone, now: u64) -> Result<Option<u64>, String> {

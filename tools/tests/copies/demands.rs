@@ -1,4 +1,4 @@
-//! Tests writes that demand a copy on a node which has been removed.
+//! Tests writes that demand a copy on a node that is removed before they are sent, or while they wait.
 
 use engine::{Durability, LedgerClient, LedgerClientError, Transfer};
 use serde_json::json;

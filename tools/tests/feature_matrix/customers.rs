@@ -200,7 +200,7 @@ impl Customers {
             let repeated: &[Status] = match status {
                 Status::Created => &[Status::Exists],
                 _ if self.model.has_spent(&chain[0]) => &[Status::IdAlreadyFailed],
-                // Only the fee has used up its id, so a repetition evaluates the payment before the fee again.
+                // Only the fee has used up its id, so a repetition evaluates the preceding payment again.
                 _ => &[Status::IdAlreadyFailed, Status::ExceedsCredits],
             };
             judged.push((chain, status, repeated));

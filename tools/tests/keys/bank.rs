@@ -75,7 +75,7 @@ pub(super) fn shows(text: &str, key: &[u8]) -> bool {
 /// Creates `count` transfers whose ids follow `after`.
 pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
     let mut transfers = large_transfers(after + 1, count);
-    // Only every second transfer gets `CANARY`. If all transfers had it, the log's compact encoding could split the
+    // Only every second transfer gets `CANARY`. If all transfers had it, the compact encoding of rows could split the
     // value up, and a search would miss it.
     transfers
         .iter_mut()

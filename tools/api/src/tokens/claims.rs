@@ -52,7 +52,7 @@ fn strings(claim: &Value) -> impl Iterator<Item = &str> {
     listed.filter_map(Value::as_str).chain(claim.as_str())
 }
 
-/// Returns the strings of a claim that is a list, or one space-separated string.
+/// Returns the words of a claim, which is either a list of strings or one space-separated string.
 fn words(claim: &Value) -> Vec<&str> {
     match claim.as_str() {
         Some(text) => text.split(' ').collect(),

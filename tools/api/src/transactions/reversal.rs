@@ -32,7 +32,7 @@ use crate::resources::Exchange;
 /// The label from which the ids of slots are derived. This text is part of the stored format.
 const REVERSAL: &str = "quorate transaction reversal";
 
-/// The number of attempts to search for a booked reversal when the notes of refused attempts may be lost.
+/// How many slots are searched for a booked reversal when the notes of refused attempts may be lost.
 const LOST_ATTEMPTS_MAX: usize = 256;
 /// The most claims (records of partial reversals) on one transaction. The next constant is the memory charged for each
 /// claim.

@@ -151,7 +151,7 @@ impl SharedFlags {
         })
     }
 
-    /// Returns the number of groups. The flag has no default only for the workload `bank`, which gets one group for
+    /// Returns the number of groups. The flag has a default for every workload except `bank`, which gets one group for
     /// each core, but no more groups than clients.
     fn groups(&self) -> u32 {
         self.groups.unwrap_or(self.cores.min(self.clients))

@@ -53,7 +53,7 @@ Limit such queries to the positions before or after them.
 /// The time between two queries to a group that is still searching.
 const QUERY_EVERY: Duration = Duration::from_millis(200);
 
-/// The leader examines the lost files again when a query arrives this many nanoseconds after its last examination.
+/// The time in nanoseconds after which a query makes the leader examine the lost files again, with a margin.
 const EXAMINED_NS: u64 = 2_500_000_000;
 
 /// Flags of `quorate backup accept-loss`.

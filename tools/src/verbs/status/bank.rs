@@ -52,8 +52,8 @@ pub(crate) fn in_no_region(location: &str) -> Failure {
     Failure::new(&usage::CONFIGURATION, cause, location).with_fix(vec![fix.to_owned()])
 }
 
-/// Returns the view of the bank from the given node that hears from the most regions, or `None` if the nodes belong to
-/// no region.
+/// Asks the given nodes for their views of the bank, and returns the view of the node that hears from the most regions.
+/// Returns `None` if the nodes belong to no region.
 pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Failure> {
     let contact = nodes.contact()?;
     let query = |address| {
