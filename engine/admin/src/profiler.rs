@@ -37,7 +37,7 @@ pub const SAMPLES_PER_SECOND: u64 = 199;
 /// The longest profile, in seconds.
 pub const SECONDS_MAX: u64 = 120;
 
-/// Samples the threads of this process for the duration `time`, and returns their folded stacks.
+/// Samples this process's currently existing threads for the duration `time`, and returns their folded stacks.
 ///
 /// # Errors
 /// Returns `WouldBlock` while another profile is taken, or the error with which the system refuses.

@@ -77,7 +77,7 @@ impl CutSearch {
         }
     }
 
-    /// Begins the search for the cut at `time`. No group may still be able to add a row before that time.
+    /// Begins the search for the cut at `time`. The caller must ensure that no group can add an earlier row any more.
     #[must_use]
     pub fn at(time: u64) -> Self {
         Self {

@@ -121,8 +121,8 @@ struct Wire {
     torn_at: [Option<u64>; 2],
 }
 
-/// For each end of a stream, the time from which a read returns data or the end of the stream, unless
-/// the link is cut. `u64::MAX` means never.
+/// For each end of a stream, the time from which a read returns data, the end of the stream or a
+/// reset, unless the link is cut. `u64::MAX` means never.
 type News = [u64; 2];
 
 #[derive(Debug)]
@@ -657,7 +657,7 @@ impl World {
     }
 
     /// Handles the healing of a cut link. Bytes that were held back arrive after a retransmission
-    /// delay, and a stream is reset if one of its ends has been closed meanwhile.
+    /// delay, and a stream is reset if one of its ends has vanished meanwhile.
     fn healed(&mut self, from: Machine, to: Machine) {
         for wire in self.streams(|machines| machines == [from, to] || machines == [to, from]) {
             let to_side = usize::from(self.wires[wire].machines[1] == to);

@@ -35,8 +35,8 @@ use crate::trace::{What, Who};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The deadline for answering the bystander's independent transfer. It is also the pause between two
-/// such transfers.
+/// The deadline for answering the bystander's independent transfer. The next constant is the pause
+/// between two such transfers.
 const BYSTANDER_NS: u64 = SECOND;
 const BYSTANDER_PAUSE_NS: u64 = 100 * MILLISECOND;
 

@@ -85,8 +85,8 @@ impl World {
         Some(accepted.map(|one| one.version.policy().clone()))
     }
 
-    /// Returns whether any version of the rules, from the version `since` to the one in force, denies
-    /// the clients the right to pay in the region's last ledger.
+    /// Returns whether any version of the rules, from the version `since` to the one in force, restricts
+    /// the clients' rights. They may then have lacked the right to pay in the region's last ledger.
     pub(super) fn has_withheld_right(&self, scope: Scope, since: u64) -> bool {
         let version = |number| {
             self.newest(scope, |it| {

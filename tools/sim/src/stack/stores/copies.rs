@@ -4,7 +4,7 @@
 //! - A node removes a chapter of old history only while the node's object store has an intact copy that the keys can
 //!   decrypt. The node is not blamed if a fault destroys that copy just after the node has read it.
 //! - No node deletes the store's last intact copy of a chapter.
-//! - No node changes a store that belongs to an unrelated cluster (another *timeline*).
+//! - No node changes a store that belongs to another *timeline* (a cluster with a different line of descent).
 //!
 //! A chapter's true content is that of the first copy seen on any disk. No check here relies on the
 //! product's own reports.
