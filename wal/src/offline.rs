@@ -102,11 +102,11 @@ impl<D: Device> NewLog<D> {
         }
     }
 
-    /// Stores the watermarks of the log's groups, in the order of their indexes, and the peers' reports about their own
-    /// logs.
+    /// Stores each group's watermark in the slot with its position in `groups`, and what each peer has reported about
+    /// its own log.
     ///
-    /// The reports are stored from index `PEER_MARKS_MAX` on. When a core starts, it moves them to lower indexes, and
-    /// this offset ensures that it overwrites no report before it has moved it.
+    /// The reports go into the slots from `PEER_MARKS_MAX` on, so that a starting core can move them to lower slots
+    /// without overwriting a report that it has not moved yet.
     pub fn mark(&mut self, groups: &[Option<GroupMark>], peers: &[PeerMark]) {
         self.wal.reserve_marks(groups.len());
         for (index, group) in groups.iter().enumerate() {

@@ -1064,8 +1064,8 @@ impl<D: Device> Wal<D> {
         self.watermarks.put_peer(index, watermark);
     }
 
-    /// Makes the stored watermarks survive a crash of this process. They survive a power failure
-    /// only a little later.
+    /// Makes the stored watermarks survive a crash of this process. They reach the disk shortly
+    /// afterwards. Until then, a power failure can lose them.
     #[inline]
     pub fn settle_marks(&mut self) {
         self.watermarks.settle();

@@ -124,8 +124,8 @@ pub struct Ledger {
     growth: Option<TableRows>,
     /// The number of groups that the node knows; see [`Self::share_memory_among`].
     node_groups: Option<Arc<AtomicU64>>,
-    /// The number of rows in a chapter. A group that a split creates pads its inherited rows to a multiple of this
-    /// number.
+    /// After a split, the new group pads its inherited rows to a multiple of this number, which is the number of
+    /// rows in a chapter.
     padded_rows: usize,
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.

@@ -194,7 +194,7 @@ fn a_second_coordinator_uses_the_decider_that_the_first_has_recorded() {
     assert_eq!(pay_with_two_maps(), [false, true]);
 }
 
-/// Delivers the request to reserve to the payee only after the payment has ended. Returns whether the
+/// Delays the payee's `reserve` request until the payment has ended. Returns whether the
 /// payer has paid, and whether the payee is left with an open transaction.
 fn reserve_late() -> (bool, bool) {
     let mut world = regions(0);

@@ -9,7 +9,8 @@ use crate::endpoint::Endpoint;
 use crate::refusal::Refusal;
 use crate::transport::{ConnectionId, Remote};
 
-/// The number of failed attempts to reach a core after which its node's core 0 is dialled too.
+/// After this many failed attempts to reach a remote core, core 0 of that node is dialled too, which reports how many
+/// cores the node has.
 const FAILURES_BEFORE_CORE_0: u32 = 3;
 
 impl EndpointContext {

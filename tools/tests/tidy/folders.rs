@@ -1,4 +1,4 @@
-//! Checks that within the large crates a folder imports only from the folders below it.
+//! Checks the layering of the large crates: a folder may import only from the folders of lower layers.
 //!
 //! A file outside any folder counts as a folder of its own.
 

@@ -174,7 +174,7 @@ fn sessions(
         if rate <= 0.0 || payees.is_empty() {
             continue;
         }
-        // The schedules of the regions are staggered too, so that they do not all need the
+        // The schedules of the regions are staggered, so that they do not all need the
         // processors at once.
         let (regions, rate) = (ledger_regions.len() as u32, rate / sharing as f64);
         let turn = (session % sharing) as u32 * regions + from as u32;

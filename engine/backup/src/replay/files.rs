@@ -80,8 +80,8 @@ pub fn remove_all_but(archive: &mut dyn Archive, states: &[Manifest]) -> Result<
     let kept = BTreeSet::from_iter(kept.chain(states.iter().map(Manifest::name)));
     let all = archive.list_now()?;
     let mut others = all.iter().filter(|(name, _)| !kept.contains(name));
-    // An interrupted run may have left chapters that have since become old history. They are moved to
-    // the archive's old history, and not deleted.
+    // An interrupted run may have left chapters that are older than the first one that the state lists.
+    // They still belong to the group's history, so they are retired and not deleted.
     let firsts = states
         .iter()
         .map(|state| (state.group, state.chapters.listed().0));

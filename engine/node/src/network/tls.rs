@@ -42,7 +42,7 @@ pub enum TlsError {
     /// folder, and `source` names a file in it that cannot be used.
     #[error("{}{path}: {source}", if .source.kind() == ErrorKind::InvalidData { "" } else { "cannot read " })]
     File {
-        /// The path of the file.
+        /// The path of the file, or of its folder.
         path: PathBuf,
         /// The operating system's error.
         source: std::io::Error,

@@ -46,8 +46,8 @@ impl Plan {
     ) -> Result<Self, EngineError> {
         let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
         let addresses = addresses.or(Addresses::read(dir)?);
-        // The other nodes' numbers of cores are unknown here. Their ports are checked for the smaller of two numbers:
-        // this node's cores, and the cores with which the cluster was formatted.
+        // A node uses one port for each core, and the other nodes' cores are unknown here. The check of their ports
+        // assumes this node's number of cores or the number at formatting, whichever is smaller.
         let (cores, mut layout) = (layout.cores, layout.clone());
         layout.cores = cores.min(founding_cores);
         let mut layout = addresses.apply(&layout)?;

@@ -43,7 +43,7 @@ thread_local! {
     pub(crate) static IS_CREDULOUS: Cell<bool> = const { Cell::new(false) };
     /// The number of payloads that may wait in memory for their chapter, or 0 for no limit.
     pub(crate) static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
-    /// The number of sites at which this thread's state machines demand copies, or 0 without rules.
+    /// The number of sites that must store an entry before this thread's state machines answer it, or 0 for any.
     pub(crate) static SITES: Cell<u8> = const { Cell::new(0) };
     /// The number of chapters that this thread's state machines handed over during a snapshot.
     pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };

@@ -96,8 +96,8 @@ impl Tasks {
             let is_new =
                 |state: &mut State| Some(state.view.seal).filter(|seal| seal.0 > state.trusted);
             let (volumes, seal) = self.until(is_new).await;
-            // Prefer the top-level volume, which ends with the same checksum as its last
-            // descendant. The descendant's head may be only in the object store.
+            // If a top-level volume ends here, take the checksum from its summary in memory. Its last descendant
+            // has the same checksum, but that volume's head may be only in the object store.
             let summary = match self.look(|state| state.summary_before(volumes << CHILD_BITS)) {
                 Some(summary) => Ok(summary),
                 None => (self.own_head(Volume::new(1, volumes - 1)).await).map(|head| head.summary),
