@@ -2,7 +2,7 @@
 
 use tables::instants::{self, Bound, TimeZone, TypedTime};
 
-use crate::problem::{IMPLAUSIBLE, MALFORMED, Problem, quoted};
+use crate::problem::{IMPLAUSIBLE, Problem, quoted};
 use crate::records::BEFORE;
 
 const EARLIEST: &str = "timestamp_min";
@@ -65,7 +65,7 @@ impl Times {
     pub(crate) fn push(&mut self, name: &'static str, typed: TypedTime) -> Result<(), Problem> {
         self.typed.push((name, typed));
         match self.find(LATEST).and(self.find(BEFORE)) {
-            Some(_) => Err(MALFORMED.because(format!("give either {LATEST} or {BEFORE}"))),
+            Some(_) => Err(IMPLAUSIBLE.because(format!("give either {LATEST} or {BEFORE}"))),
             None => Ok(()),
         }
     }

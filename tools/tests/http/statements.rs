@@ -119,7 +119,7 @@ fn check_wrong_periods(http: &mut Http) {
         ("time_zone=local", 422, "Europe/Berlin"),
         (
             "timestamp_max=2026-06&timestamp_before=2026-07",
-            400,
+            422,
             "either",
         ),
     ] {
