@@ -2,8 +2,8 @@
 //! log indexes.
 //!
 //! Replicas can compare their states only at equal indexes, and no log entry says at which indexes to do so. So a
-//! replica takes a *sample* after each entry whose timestamp is the first in a new fixed-length period, and once more
-//! when its group has become idle. All replicas thus take the same samples.
+//! replica takes a *sample* after each entry whose timestamp is the first in a new fixed-length period, after receipts
+//! (which have no timestamp), and once more when its group has become idle. All replicas thus take the same samples.
 
 use std::collections::VecDeque;
 
@@ -14,6 +14,8 @@ use raft::membership::Membership;
 const PERIOD_BITS: u32 = 31;
 /// The pause between two samples is at least this many times the time needed to compute one sample.
 const PAUSE_FACTOR: u64 = 100;
+/// The time that is assumed between two receipts, as a power of two of nanoseconds. That is about an eighth of a second.
+const RECEIPT_BITS: u32 = 27;
 /// The number of samples that are kept for replicas that lag.
 const SAMPLES_MAX: usize = 8;
 
@@ -83,6 +85,12 @@ impl Digests {
         // same entries.
         let bits = PERIOD_BITS.max(self.pause_ns.max(1).ilog2());
         time != 0 && (std::mem::replace(&mut self.entry_time, time) ^ time) >> bits != 0
+    }
+
+    /// Returns whether a sample is due after the receipt at this index. If a group has only receipts, its replicas can
+    /// find it idle at different indexes for ever, and no snapshot would be confirmed for the backup.
+    pub(crate) fn is_due_after_receipt(&self, index: Index) -> bool {
+        (index.0).is_multiple_of((self.pause_ns >> RECEIPT_BITS).next_power_of_two())
     }
 
     /// Returns whether an idle replica may take another sample.
@@ -182,4 +190,15 @@ fn a_slow_digest_is_sampled_less_often_at_entries_that_a_fast_one_samples_too() 
     let (fast, slow) = (sampled(1_000), sampled(1_000_000_000));
     assert_eq!((fast.len(), slow.len()), (465, 14));
     assert!(slow.iter().all(|second| fast.contains(second)));
+}
+
+#[test]
+fn a_fast_digest_is_sampled_after_every_receipt_and_a_slow_one_after_some() {
+    let sampled = |cost_ns| {
+        let mut digests = Digests::default();
+        digests.sample(EntryId::default(), 0, Time(0), Time(cost_ns));
+        Vec::from_iter((1..=20).filter(|index| digests.is_due_after_receipt(Index(*index))))
+    };
+    assert_eq!(sampled(1_000), Vec::from_iter(1..=20));
+    assert_eq!(sampled(10_000_000), [8, 16]);
 }

@@ -15,6 +15,7 @@ use machine::state_machine::StateMachine;
 use net::demand::Demand;
 
 use crate::clock::Clock;
+use crate::group::digests::Digests;
 use crate::group::entry::{Entry, EntryKind};
 use crate::group::receipt::Receipt;
 use crate::group::replica::{Asked, Replica, Request};
@@ -97,7 +98,7 @@ pub(crate) fn apply_entries(
         }
         scratch.clear();
         replica.time.applies(entry.head.time.get());
-        let is_sampled = replica.digests.applies(entry.head.time.get());
+        let is_sampled = is_sample_due(&mut replica.digests, entry, index);
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
         let is_command = entry.head.kind() == EntryKind::Command;
         let is_unnamed = is_command && caller::is_missing(&replica.machine, entry.head.operation);
@@ -141,6 +142,12 @@ pub(crate) fn apply_entries(
     replica.applied < replica.commit
         && replica.heir().is_none()
         && replica.window.get(replica.applied.next()).is_some()
+}
+
+/// Returns whether the replica samples its digest after it has applied this entry.
+fn is_sample_due(digests: &mut Digests, entry: &Entry, index: Index) -> bool {
+    let is_receipt = entry.head.kind() == EntryKind::Receipt;
+    digests.applies(entry.head.time.get()) || is_receipt && digests.is_due_after_receipt(index)
 }
 
 /// Applies a command. `plain` is its unpacked payload. Returns true if the command was refused because a split has
