@@ -10,7 +10,7 @@
 
 use crate::founding;
 use crate::frame::{FrameError, Kind, VERSION_MAX, VERSION_MIN};
-use crate::handshake::{Demands, Hello, Identity, Role, Welcome};
+use crate::handshake::{Demands, Hello, Identity, Role, WHICH_CLUSTER, Welcome};
 use crate::inbound::Inbound;
 use crate::limits::{FrameLimits, HOARD_IDLE_NS, HOARD_NS, Limits};
 use crate::outbound::Outbound;
@@ -85,6 +85,8 @@ pub(crate) struct Connection {
     pub(crate) dialled_core: u16,
     /// The core at the other end, once the handshake has shown it to be a peer.
     pub(crate) peer_core: Option<NodeCore>,
+    /// True if the other end is a client that only asks for the number of the cluster.
+    pub(crate) asks_for_cluster: bool,
     began_at: u64,
     /// The time at which the send queue was last empty or last made progress.
     moved_at: u64,
@@ -138,6 +140,7 @@ impl Connection {
             level: 0,
             dialled_core: context.identity.core,
             peer_core: None,
+            asks_for_cluster: false,
             began_at: now,
             moved_at: now,
         }
@@ -239,6 +242,7 @@ impl Connection {
         is_full: &dyn Fn() -> bool,
     ) -> Result<(), Refusal> {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
+        self.asks_for_cluster = hello.role == Role::Client && hello.cluster == WHICH_CLUSTER;
         // An unknown node may have joined the cluster while the local node was offline.
         let is_member = |node| node > 0 && !demands.removed.contains(&node);
         let welcome = hello.answer_demanding(&context.identity, is_member, demands.level)?;

@@ -865,7 +865,10 @@ impl Endpoint {
             End::Insecure(_) => dialled.is_some(),
             End::Refused(_) | End::Damaged(_) => false,
         };
+        let is_answer = entry.connection.asks_for_cluster
+            && matches!(end, End::Refused(Refusal::WrongCluster(_)));
         match end {
+            _ if is_answer => {}
             End::Refused(refusal) => self.counters.refused[usize::from(refusal.code())] += 1,
             End::Told(refusal) => self.counters.told[usize::from(refusal.code())] += 1,
             End::Damaged(error) => self.counters.damaged[usize::from(error.number())] += 1,
@@ -884,7 +887,9 @@ impl Endpoint {
             queue_write(id, entry, &mut self.commands);
         }
         dialled.inspect(|node| self.note_refusal(*node, end));
-        self.note_end(from, dialled, holder, end);
+        if !is_answer {
+            self.note_end(from, dialled, holder, end);
+        }
     }
 
     fn note_end(

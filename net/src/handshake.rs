@@ -39,6 +39,10 @@ pub(crate) const FOUNDING_LEVEL: u16 = 7;
 /// The value that a client sends in place of a founding id if it knows none yet. It asks for the node's founding id.
 pub(crate) const ANY_FOUNDING: u64 = u64::MAX;
 
+/// The cluster that a client names in order to learn a node's cluster. No cluster has this number, so the node answers
+/// with [`Refusal::WrongCluster`], which has its own. The node neither logs nor counts that refusal.
+pub const WHICH_CLUSTER: u64 = u64::MAX;
+
 /// The lowest format level at which a cluster runs, which every peer must therefore support.
 pub const LEVEL_MIN: u8 = 6;
 

@@ -12,6 +12,7 @@ use engine::addresses::Addresses;
 use engine::addresses::place::Place;
 use engine::folder::Folder;
 use engine::tls::Tls;
+use net::handshake::WHICH_CLUSTER;
 
 use super::{Nodes, QueryError, connect, in_parallel, typed, unanswered};
 use crate::catalogue::usage;
@@ -123,13 +124,14 @@ fn first_to_answer(
     Err(unanswered(silent))
 }
 
-/// Returns the number of the cluster at these addresses. A node reveals that number when it refuses a client that asks
-/// for a different cluster.
+/// Returns the number of the cluster at these addresses. A node has that number in its refusal of
+/// [`WHICH_CLUSTER`].
 fn cluster_at(addresses: &[Place]) -> Result<u64, Failure> {
-    const GUESS: u64 = 0;
     let answers = in_parallel(addresses, |host| {
-        match Nodes::query_at(host, |address| Ok(connect(GUESS, None, address, TIMEOUT)?)) {
-            Ok(_) => Ok(GUESS),
+        match Nodes::query_at(host, |address| {
+            Ok(connect(WHICH_CLUSTER, None, address, TIMEOUT)?)
+        }) {
+            Ok(_) => Ok(WHICH_CLUSTER),
             Err(silence) => silence.other_cluster().ok_or(silence),
         }
     });
