@@ -137,7 +137,7 @@ impl Verb {
     /// Returns the log level that applies without `--log`.
     pub(crate) const fn usual_log(&self) -> LevelFilter {
         let logs_progress = match self {
-            Self::Start(_) | Self::Proxy(_) | Self::Import(_) => true,
+            Self::Start(_) | Self::Proxy(_) | Self::Import(_) | Self::Status(_) => true,
             Self::Backup(backup) => backup.logs_progress(),
             Self::Cluster(cluster) => cluster.logs_progress(),
             _ => false,

@@ -13,9 +13,9 @@ use net::client::ClientConnection;
 use rustix::process::Signal;
 use zerocopy::IntoBytes;
 
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Log, Node};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, create_accounts, filler, outcome, quorate, until};
+use crate::processes::{CLUSTER, KillOnDrop, create_accounts, filler, outcome, quorate, until};
 
 /// Formats a node's folder with any text for `--nodes`, for lists that the testbed cannot produce.
 pub(crate) fn format(dir: &Path, node: &str, nodes: &str) {
@@ -49,6 +49,26 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
     assert_contains!(refused, "another cluster");
     cluster.signal(0, Signal::TERM);
     log.says("node 1: has stopped");
+}
+
+#[test]
+fn status_says_what_it_waits_for_and_the_node_does_not_log_a_command_without_a_cluster() {
+    let mut cluster = Cluster::of(1).formatted();
+    let line = format!("status --until healthy --addresses {}", cluster.at());
+    let (mut command, path) = (cluster.local().command(&line), cluster.path("status.log"));
+    command.stderr(std::fs::File::create(&path).expect("a file"));
+    let mut waiting = KillOnDrop(command.spawn().expect("the binary runs"));
+    let mut progress = Log::new(path);
+    let first = progress.says("waiting until healthy: ");
+    assert_contains!(first, &cluster.at());
+    let mut log = cluster.start(0, "");
+    until("the command ends", || {
+        let ended = waiting.0.try_wait().expect("it is ours");
+        ended.inspect(|status| assert!(status.success())).is_some()
+    });
+    cluster.signal(0, Signal::TERM);
+    log.says("node 1: has stopped");
+    assert!(!log.text().contains("another cluster"), "{}", log.text());
 }
 
 /// Runs the command `verb` against the node at `address`, and returns its exit code and output.

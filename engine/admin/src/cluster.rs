@@ -165,6 +165,47 @@ impl Cluster {
         let mut summaries = self.nodes.iter().flat_map(|node| &node.summary);
         summaries.all(|summary| summary.ready)
     }
+
+    /// Returns what keeps the cluster from being healthy and ready, or from being replicated and ready. The list is
+    /// empty once the cluster is in that state.
+    #[must_use]
+    pub fn obstacles(&self, is_replication_enough: bool) -> Vec<Obstacle> {
+        let failures = self.troubles.iter().filter(|found| {
+            let is_ignored =
+                is_replication_enough && kinds::spares_replication(&found.trouble.what);
+            found.trouble.is_failure && !is_ignored
+        });
+        let mut all = Vec::from_iter(failures.map(Finding::to_obstacle));
+        if all.is_empty() && !self.replicated {
+            all.push(Obstacle::of("not every replica can write yet"));
+        }
+        if all.is_empty() {
+            let summaries = self.nodes.iter().flat_map(|node| &node.summary);
+            let unready = summaries.filter(|summary| !summary.ready);
+            all.extend(unready.map(|one| Obstacle::of(&format!("node {} is not ready", one.node))));
+        }
+        all
+    }
+}
+
+/// A reason why a cluster is not in the state that a command waits for.
+#[derive(Debug)]
+pub struct Obstacle {
+    /// Identifies the reason. It stays the same while only the counts and times in the text change.
+    pub key: String,
+    /// The reason in words.
+    pub text: String,
+}
+
+impl Obstacle {
+    /// Returns an obstacle whose text has no counts or times that keep changing.
+    #[must_use]
+    pub fn of(text: &str) -> Self {
+        Self {
+            key: text.to_owned(),
+            text: text.to_owned(),
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -543,6 +584,9 @@ mod tests {
         let all = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
         let troubles: Vec<String> = all.troubles.iter().map(ToString::to_string).collect();
         assert_eq!(troubles, ["node 3: is 30000 entries behind"]);
+        let obstacles = all.obstacles(false);
+        assert_eq!(obstacles[0].text, troubles[0]);
+        assert!(!obstacles[0].key.contains("30000"), "{obstacles:?}");
         assert!(!all.healthy);
     }
 

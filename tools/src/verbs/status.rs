@@ -7,7 +7,7 @@ mod watch;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use admin::cluster::{self, Answered, Cluster, Page};
+use admin::cluster::{self, Answered, Cluster, Obstacle, Page};
 use clap::Args;
 use engine::client::discovery;
 use net::client::{ClientConnection, ClientError};
@@ -66,12 +66,16 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     match arguments.watch.is_some() || arguments.until.is_some() {
         true => watch::run(arguments, output),
-        false => look(arguments, &mut MemberPoll::default(), output),
+        false => Ok(look(arguments, &mut MemberPoll::default(), output)?.0),
     }
 }
 
-/// Queries all nodes once, and returns the report.
-fn look(arguments: &Arguments, call: &mut MemberPoll, output: Output) -> Result<Answer, Failure> {
+/// Queries all nodes once. Returns the report, and what stands in the way of the state that `--until` names.
+fn look(
+    arguments: &Arguments,
+    call: &mut MemberPoll,
+    output: Output,
+) -> Result<(Answer, Vec<Obstacle>), Failure> {
     if arguments.bank {
         return bank::look(arguments, output);
     }
@@ -80,12 +84,14 @@ fn look(arguments: &Arguments, call: &mut MemberPoll, output: Output) -> Result<
         Output::Text => cluster::render(&cluster, arguments.watch.is_some()),
         Output::Json => to_json(&cluster),
     };
-    let is_reached = match arguments.until.as_deref() {
+    let until = arguments.until.as_deref();
+    let is_reached = match until {
         None => cluster.is_healthy(),
         Some("healthy") => cluster.is_healthy() && cluster.is_ready(),
         Some(_) => cluster.is_replicated() && cluster.is_ready(),
     };
-    Ok(Answer::looked(text, is_reached))
+    let obstacles = cluster.obstacles(until == Some("replicated"));
+    Ok((Answer::looked(text, is_reached), obstacles))
 }
 
 /// Queries all nodes of a cluster once, and returns its health.

@@ -9,7 +9,7 @@ use node::monitor::Trouble;
 use node::telemetry::application::ApplicationStatus;
 use serde::{Deserialize, Serialize};
 
-use super::{Answered, Page, PeerStatus, survivor};
+use super::{Answered, Obstacle, Page, PeerStatus, survivor};
 use crate::kinds::{self, Finder, finder};
 use crate::reading::word_for_application;
 use crate::words::lasting;
@@ -46,6 +46,13 @@ impl Finding {
 
     fn failure(node: Option<u32>, kind: &str, text: String, fix: &str) -> Self {
         Self::new(node, Trouble::failure(kind, text, fix))
+    }
+
+    pub(super) fn to_obstacle(&self) -> Obstacle {
+        Obstacle {
+            key: format!("{} {}", self.trouble.what, self.node.unwrap_or(0)),
+            text: self.to_string(),
+        }
     }
 
     /// Sets the duration to the longest of `durations`, which are nanoseconds that cores reported.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use admin::bank::{cause, headline, is_healthy, of_nodes, open_payments, rate};
+use admin::cluster::Obstacle;
 use admin::words::{display_nanos, printable};
 use engine::monitor::ANNEX;
 use engine::region::bank::{Bank, Health, RegionView};
@@ -26,7 +27,10 @@ struct BankReport {
     bank: Bank,
 }
 
-pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+pub(super) fn look(
+    arguments: &Arguments,
+    output: Output,
+) -> Result<(Answer, Vec<Obstacle>), Failure> {
     let bank = fetch(&arguments.nodes, arguments.timeout)?.ok_or_else(|| in_no_region("--bank"))?;
     let report = BankReport {
         schema_version: SCHEMA_VERSION,
@@ -38,10 +42,9 @@ pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Fail
         Some("same-map") => report.same_map,
         _ => report.healthy,
     };
-    Ok(Answer::looked(
-        formatted(output, &report, |report| render(&report.bank)),
-        is_reached,
-    ))
+    let text = formatted(output, &report, |report| render(&report.bank));
+    let obstacle = (!is_reached).then(|| Obstacle::of(&headline(&report.bank)));
+    Ok((Answer::looked(text, is_reached), Vec::from_iter(obstacle)))
 }
 
 /// Returns the failure of a command that needs a bank, but has found a cluster without a map of

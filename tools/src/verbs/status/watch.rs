@@ -4,7 +4,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use admin::words::timestamp;
+use admin::cluster::Obstacle;
+use admin::words::{printable, timestamp};
 use engine::clock::SystemClock;
 
 use super::{Arguments, MemberPoll, look};
@@ -25,14 +26,26 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Some("same-map") => FILE_NOTICED_NS,
         _ => 0,
     };
+    let mut logged = Vec::new();
     loop {
-        let answer = match (look(arguments, &mut call, output), output) {
-            (Ok(answer), _) => answer,
+        let (answer, obstacles) = match look(arguments, &mut call, output) {
+            Ok(found) => found,
             // Waiting cannot fix a wrong cluster number or a refused certificate.
-            (Err(failure), _) if failure.exit() != Exit::Unhealthy => return Err(failure),
-            (Err(failure), Output::Text) => Answer::looked(failure.to_string(), false),
-            (Err(failure), Output::Json) => Answer::looked(failure.to_json(), false),
+            Err(failure) if failure.exit() != Exit::Unhealthy => return Err(failure),
+            Err(failure) => {
+                let text = match output {
+                    Output::Text => failure.to_string(),
+                    Output::Json => failure.to_json(),
+                };
+                (
+                    Answer::looked(text, false),
+                    vec![Obstacle::of(&failure.brief())],
+                )
+            }
         };
+        if let (Some(state), None) = (&arguments.until, arguments.watch) {
+            log_change(state, obstacles, &mut logged);
+        }
         let (now, holds) = (SystemClock.now(), answer.exit == Exit::Done);
         reached_since = holds.then(|| reached_since.unwrap_or(now));
         let is_steady = reached_since.is_some_and(|since| now.since(since) >= steady_ns);
@@ -48,6 +61,16 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
         polling::pause(arguments.watch.unwrap_or(PAUSE));
     }
+}
+
+/// Says on standard error what the command waits for, unless these obstacles are the ones in `logged`.
+fn log_change(state: &str, obstacles: Vec<Obstacle>, logged: &mut Vec<String>) {
+    let (keys, texts): (Vec<String>, Vec<String>) =
+        obstacles.into_iter().map(|one| (one.key, one.text)).unzip();
+    if !keys.is_empty() && keys != *logged {
+        log::info!("waiting until {state}: {}", printable(&texts.join("; ")));
+    }
+    *logged = keys;
 }
 
 /// Prints one report. A terminal is cleared first, a file gets the reports one after the other, and
