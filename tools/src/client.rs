@@ -20,6 +20,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, KnownLayout, Unaligned};
 
 use crate::catalogue::cluster;
 use crate::failure::Failure;
+use crate::names::display_id;
 use crate::nodes::Nodes;
 
 /// A ledger client with a timeout for each request.
@@ -197,7 +198,7 @@ pub(crate) fn warn_of_duplicates(kind: &str, records: impl Iterator<Item = (u128
         log::warn!(
             "the ledgers {} each have their own {kind} {}; an application's lookup may see only one of them",
             ledgers.join(" and "),
-            same[0].0
+            display_id(same[0].0)
         );
     }
 }

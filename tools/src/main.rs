@@ -19,6 +19,7 @@ mod failure;
 mod keys;
 mod logger;
 mod membership_change;
+mod names;
 mod nodes;
 mod out_file;
 mod panics;

@@ -11,6 +11,7 @@ use tables::spreadsheet;
 
 use crate::answer::{SCHEMA_VERSION, to_json};
 use crate::choices::Format;
+use crate::names;
 
 /// One value of a table.
 #[derive(Clone, Debug)]
@@ -174,7 +175,8 @@ impl Table {
         }
     }
 
-    /// Formats the table as text. Columns of numbers are aligned right, and the others left.
+    /// Formats the table as text. Columns of numbers are aligned right, and the others left. An id shows the name
+    /// that the command line has given for it.
     pub(crate) fn to_text(&self) -> String {
         // Each cell is formatted once, into `cells`. `sizes` has each cell's end offset in `cells`, and its display
         // width.
@@ -192,9 +194,10 @@ impl Table {
                     Cell::Empty => {}
                     Cell::Word(word) => cells.push_str(word),
                     Cell::Text(text) => cells.push_str(&admin::words::printable(text)),
+                    Cell::Number(id) if let Some(name) = names::of(*id) => cells.push_str(&name),
                     other => _ = write!(cells, "{other}"),
                 }
-                let own = match cell.is_number() {
+                let own = match cells[start..].is_ascii() {
                     true => cells.len() - start,
                     false => cells[start..].chars().count(),
                 };

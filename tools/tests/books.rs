@@ -529,6 +529,23 @@ fn a_trial_balance_adds_up_while_payments_go_on() {
 }
 
 #[test]
+fn text_shows_the_names_that_were_given_and_csv_shows_their_ids() {
+    let bank = Bank::open();
+    // The test's shell would take a word that begins with `@` for a folder.
+    let named = |line: &str, name: &str| outcome(bank.command(line).arg(name)).1;
+    let created = named("account create --ledger 1", "@zoë");
+    assert_eq!(created, "  id  status\n@zoë  created\n");
+    let pay = "transfer make --debit 1 --credit=@zoë --amount 5 --id=@rent";
+    assert_contains!(bank.run(pay, 0), "@rent  created");
+    let id = engine::id_of_name("rent");
+    assert_eq!(bank.csv(pay, 0), [format!("'{id},exists")]);
+    for line in ["account show", "account balance"] {
+        assert_contains!(named(line, "@zoë"), "\n@zoë ");
+        assert_contains!(named(line, "@nobody"), "has no account @nobody");
+    }
+}
+
+#[test]
 fn a_status_is_explained_by_its_name() {
     let printed = |name| String::from_utf8(output_of(&mut quorate(&["explain", name])).stdout);
     let text = printed("Exceeds-Credits").expect("text");

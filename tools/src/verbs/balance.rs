@@ -21,6 +21,7 @@ use crate::failure::Failure;
 use crate::instants::{
     TypedTime, display_instant, display_local, display_zone, parse_bound, parse_instant, parse_zone,
 };
+use crate::names::{self, display_id};
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 use crate::verbs::books::booking::lookup;
@@ -165,7 +166,7 @@ pub(super) fn find_all(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Vec<Account>
     let all = found.values().flatten();
     warn_of_duplicates("account", all.map(|one| (one.id.get(), one.ledger.get())));
     let missing = ids.iter().filter(|id| !found.contains_key(id));
-    let missing = Vec::from_iter(missing.map(ToString::to_string));
+    let missing = Vec::from_iter(missing.copied().map(display_id));
     if missing.is_empty() {
         return Ok(ids.iter().map(|id| found[id].clone()).collect());
     }
@@ -224,8 +225,8 @@ fn render(report: &BalanceReport) -> String {
             (Some(changed), false) => format!("created later, {changed}"),
         };
         let name = match ledgers[&line.id].len() > 1 {
-            true => format!("{} in ledger {}", line.id, line.ledger),
-            false => line.id.to_string(),
+            true => format!("{} in ledger {}", display_id(line.id), line.ledger),
+            false => display_id(line.id),
         };
         rows.push([name, one, two, three, four, changed]);
     }
@@ -253,7 +254,7 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
 
 /// Parses the id of an account or a transfer.
 pub(super) fn parse_id(text: &str) -> Result<u128, String> {
-    let id = tables::numbers::plain(text.trim());
+    let id = names::parse(text.trim());
     id.filter(|id| (1..u128::MAX).contains(id)).ok_or_else(|| {
         "expected an id above 0, as in 1001, in hexadecimal with 0x, as in 0x3e9, a UUID, or @ and a name"
             .to_owned()

@@ -17,13 +17,13 @@ use engine::clock::SystemClock;
 use jiff::tz::TimeZone;
 use tables::events::Options;
 use tables::fault::Fault;
-use tables::numbers;
 use tables::units::AmountReader;
 
 use crate::catalogue::usage;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::instants::{TimeSpan, TypedTime, parse_zone};
+use crate::names;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 use crate::verbs::balance::times::span_of;
@@ -190,7 +190,7 @@ fn for_clap(fault: Fault) -> String {
 }
 
 pub(crate) fn parse_number(text: &str) -> Result<u128, &'static str> {
-    numbers::plain(text).ok_or("expected a whole number, hexadecimal digits after 0x, or a UUID")
+    names::parse(text).ok_or("expected a whole number, hexadecimal digits after 0x, or a UUID")
 }
 
 /// Returns the error for a report that would be too long. `fix` says how to request less.

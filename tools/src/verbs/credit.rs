@@ -14,6 +14,7 @@ use crate::choices::Output;
 use crate::client::{Ledger, fresh_id};
 use crate::failure::Failure;
 use crate::instants::display_instant;
+use crate::names::display_id;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
@@ -133,17 +134,21 @@ fn set(arguments: &Arguments, ledger: &Ledger, amount: u128) -> Result<(), Failu
         Some(CreditLimitStatus::Created | CreditLimitStatus::Exists) => Ok(()),
         status => {
             let cause = status.map_or("an unknown status", CreditLimitStatus::name);
-            let location = format!("account {}", arguments.account);
+            let location = format!("account {}", display_id(arguments.account));
             Err(Failure::new(&cluster::LIMIT_REFUSED, cause, location))
         }
     }
 }
 
 fn render(account: u128, changes: &[CreditLimit]) -> String {
-    let mut text = format!("account {account}: limit {}\n", newest(changes));
+    let mut text = format!(
+        "account {}: limit {}\n",
+        display_id(account),
+        newest(changes)
+    );
     for change in changes {
         let at = display_instant(change.timestamp.get());
-        let (limit, id) = (change.amount.get(), change.id.get());
+        let (limit, id) = (change.amount.get(), display_id(change.id.get()));
         _ = writeln!(text, "  {at}  {limit}  (id {id})");
     }
     text

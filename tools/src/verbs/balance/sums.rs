@@ -16,6 +16,7 @@ use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::instants::{SECOND, display_instant, display_local, display_zone};
+use crate::names::display_id;
 
 /// The maximum number of periods in one request.
 const AT_ONCE: u32 = 8_000;
@@ -147,7 +148,7 @@ fn periods(
                 log::warn!(
                     "account {} has a transfer at exactly {}, which --to includes; if the next range \
                      begins then, end this one with --before",
-                    account.id,
+                    display_id(account.id.get()),
                     display_local(latest, zone)
                 );
             }
@@ -183,12 +184,12 @@ fn render(report: &SumsReport) -> String {
     for account in &report.accounts {
         if account.periods.is_empty() {
             let mut row = ["", "0", "0", "0", "0", "0", "0", "nothing happened"].map(str::to_owned);
-            row[0] = account.id.to_string();
+            row[0] = display_id(account.id);
             rows.push(row);
         }
         rows.extend(account.periods.iter().map(|period| {
             [
-                account.id.to_string(),
+                display_id(account.id),
                 period.debits_count.to_string(),
                 period.debits_posted.to_string(),
                 period.credits_count.to_string(),

@@ -13,6 +13,7 @@ use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::instants::{TypedTime, display_local, parse_bound};
+use crate::names::display_id;
 use crate::table::{Cell, Table};
 use crate::verbs::balance::times::period_of;
 use crate::verbs::balance::{find_all, parse_id};
@@ -166,7 +167,10 @@ fn choose(ledger: &Ledger, arguments: &Arguments) -> Result<Account, Failure> {
     all.into_iter()
         .find(|one| one.ledger == wanted)
         .ok_or_else(|| {
-            let cause = format!("ledger {wanted} has no account {}", arguments.account);
+            let cause = format!(
+                "ledger {wanted} has no account {}",
+                display_id(arguments.account)
+            );
             Failure::new(&crate::catalogue::cluster::NO_ACCOUNT, cause, "--ledger")
         })
 }

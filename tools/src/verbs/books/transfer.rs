@@ -22,6 +22,7 @@ use crate::choices::Format;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
 use crate::instants::display_instant;
+use crate::names::display_id;
 use crate::quantity::parse_positive_duration;
 use crate::table::{Cell, Table};
 use crate::verbs::balance::{find_all, parse_id};
@@ -356,7 +357,7 @@ impl Pendings {
             if let Some(hold) = holds.next().filter(|_| same_id.count() > 1) {
                 log::warn!(
                     "the pending transfer {} of ledger {} is taken",
-                    hold.id,
+                    display_id(hold.id.get()),
                     hold.ledger
                 );
                 transfer.ledger = hold.ledger;
@@ -449,7 +450,7 @@ fn show(
         found.iter().map(|one| (one.id.get(), one.ledger.get())),
     );
     if let Some(id) = ids.iter().find(|id| found.iter().all(|one| one.id != **id)) {
-        let cause = format!("the ledger has no transfer {id}");
+        let cause = format!("the ledger has no transfer {}", display_id(*id));
         return Err(Failure::new(&cluster::NO_TRANSFER, cause, "ID"));
     }
     list(&ledger, &found, showing, format)

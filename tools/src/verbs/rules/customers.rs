@@ -16,6 +16,7 @@ use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::failure::Failure;
 use crate::instants::display_instant;
+use crate::names::display_id;
 use crate::table::{Cell, Table};
 use crate::verbs::books::parse_number;
 
@@ -128,7 +129,7 @@ pub(super) fn totals(arguments: &TotalsArguments, format: Format) -> Result<Answ
                 "check the id and the client's right to read its ledger; for an owner, add --owner";
             let failure = Failure::new(
                 &usage::COMMAND_LINE,
-                format!("there is no account {id}"),
+                format!("there is no account {}", display_id(id)),
                 "ID",
             );
             failure.with_fix(vec![fix.to_owned()])

@@ -19,6 +19,7 @@ use crate::instants::{
     SECOND, TypedTime, display_instant, display_local, parse_instant, parse_zone, start_of,
     timestamp,
 };
+use crate::names::display_id;
 use crate::table::{Cell, Table};
 use crate::verbs::balance::times::span_of;
 use crate::verbs::books::parse_number;
@@ -267,7 +268,8 @@ pub(super) fn why(arguments: &WhyArguments, output: Output) -> Result<Answer, Fa
         explanation::why(&mut client, groups, id).map_err(|error| connection.failure(error))?;
     if refusals.is_empty() {
         let cause = format!(
-            "no rule and no missing right of this region has refused an event with the id {id}"
+            "no rule and no missing right of this region has refused an event with the id {}",
+            display_id(id)
         );
         return Err(Failure::new(
             &cluster::NOT_RECORDED,
