@@ -24,10 +24,11 @@ fn a_closed_month_refuses_its_value_dates_everywhere_also_after_a_split_and_a_re
     let order =
         json!({ "id": "@order", "value_date": "2026-06-15", "legs": [leg("bank", "shop", "5")] });
     assert_eq!(http.post("/v1/transactions", &order)["status"], "booked");
-    assert_eq!(
-        change(&mut http, "close?timestamp_max=2026-06")["closed_through"],
-        JUNE_END
-    );
+    let open = http.get("/v1/ledgers/1/closed-period?times=iso");
+    assert_eq!(open, json!({ "ledger": 1 }));
+    let closed = change(&mut http, "close?timestamp_max=2026-06");
+    assert_eq!(closed["closed_through"], JUNE_END);
+    assert_eq!(closed.get("reopened_at"), None);
     assert_eq!(
         change(&mut http, "close?timestamp_max=2026-05")["closed_through"],
         JUNE_END

@@ -17,7 +17,7 @@ const STATEMENT: &str = "ledger opening_balance closing_balance";
 const AVAILABLE: &str = "ledger balance available credit_limit version";
 const HOLD: &str = "id debit_account_id credit_account_id ledger code timestamp state amount captured_amount reserved_amount pending_id captures";
 const OPTIONAL_IN_HOLD: &str = "expires_at name description metadata transaction_id attachment_hex";
-const CLOSED_PERIOD: &str = "ledger closed_through changed_at reopened_at";
+const OPTIONAL_IN_PERIOD: &str = "closed_through changed_at reopened_at";
 const BALANCES: &str = "debit_balance credit_balance";
 
 /// The members that are numbers of more than 32 bits, with their descriptions.
@@ -44,13 +44,16 @@ const NUMBERS: &[(&str, &str)] = &[
     ("expires_at", "The time at which the hold expires."),
     (
         "closed_through",
-        "The last time of the closed period, or 0.",
+        "The last time of the closed period, if there is one.",
     ),
     (
         "changed_at",
-        "The time of the latest closing or reopening, or 0.",
+        "The time of the latest closing or reopening, if there was one.",
     ),
-    ("reopened_at", "The time of the latest reopening, or 0."),
+    (
+        "reopened_at",
+        "The time of the latest reopening, if there was one.",
+    ),
     ("reverses", "The transaction that this one reverses."),
     (
         "reversed_by",
@@ -310,7 +313,7 @@ impl Schemas {
             Resource::Available => ("Available", AVAILABLE, "", None),
             Resource::Hold => ("Hold", HOLD, OPTIONAL_IN_HOLD, None),
             Resource::ClosedPeriod | Resource::ClosePeriod | Resource::ReopenPeriod => {
-                ("ClosedPeriod", CLOSED_PERIOD, "", None)
+                ("ClosedPeriod", "ledger", OPTIONAL_IN_PERIOD, None)
             }
             Resource::ReplaceAttachment | Resource::EraseAttachment => {
                 ("Attachment", "", ATTACHMENT, None)

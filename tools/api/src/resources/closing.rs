@@ -14,13 +14,18 @@ use crate::problem::{BUSY, CONFLICT, FORBIDDEN, IMPLAUSIBLE, Problem};
 const TRIES: usize = 25;
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// Returns the reply, which leaves out the times that the period does not have.
 fn to_value(ledger: u32, period: ClosedPeriod) -> Value {
-    json!({
-        "ledger": ledger,
-        "closed_through": period.through.to_string(),
-        "changed_at": period.changed_at.to_string(),
-        "reopened_at": period.reopened_at.to_string(),
-    })
+    let mut reply = json!({ "ledger": ledger });
+    let times = [
+        ("closed_through", period.through),
+        ("changed_at", period.changed_at),
+        ("reopened_at", period.reopened_at),
+    ];
+    for (name, time) in times.into_iter().filter(|(_, time)| *time != 0) {
+        reply[name] = time.to_string().into();
+    }
+    reply
 }
 
 /// Returns the error for a change that the ledger has refused. `right` is the right that the change needs.
