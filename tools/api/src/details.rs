@@ -29,6 +29,9 @@ pub(crate) trait Object {
     /// Adds a number, as a string.
     fn number(&mut self, name: &str, value: u128);
 
+    /// Adds the member `balance`, which may be negative, as a string.
+    fn balance(&mut self, posted: Posted);
+
     fn metadata(&mut self, json: &str);
 
     /// Adds a record, to which `more` may add members.
@@ -42,6 +45,10 @@ impl Object for Value {
 
     fn number(&mut self, name: &str, value: u128) {
         self[name] = value.to_string().into();
+    }
+
+    fn balance(&mut self, posted: Posted) {
+        self["balance"] = posted.to_string().into();
     }
 
     /// Adds the metadata as a string, which [`to_text`] later writes as a JSON object.
@@ -136,7 +143,7 @@ pub(crate) fn add_balances(object: &mut impl Object, stored: &StoredDetails) {
             credits: balance.credits_posted.get(),
         };
         object.nested(name, &BALANCE, balance.as_bytes(), |side| {
-            side.text("balance", &posted.to_string());
+            side.balance(posted);
             side.number("version", balance.version().into());
         });
     }
@@ -215,19 +222,24 @@ fn firsts<T: FromBytes>(entries: &[&[u8]]) -> Vec<T> {
 }
 
 impl Additions {
-    /// Reads the details for these entries of a reply, which are transfers or accounts.
+    /// Reads the details for these entries of a reply, which are transfers or accounts. `previous` belongs to the
+    /// preceding part of the reply.
     pub(crate) async fn details(
         client: &LedgerClient,
         of: &Record,
         entries: &[&[u8]],
+        previous: Self,
     ) -> Result<Self, LedgerClientError> {
         if of.name == TRANSFER.name {
             let transfers = firsts(entries);
+            let mut ids = BTreeSet::from_iter(transfers.iter().flat_map(accounts_of));
+            let mut known = previous.take_names(&mut ids);
             let read = client.transfer_details(&transfers);
-            let (names, found) = try_zip(names_in(client, &transfers), read).await?;
+            let (mut new, found) = try_zip(names(client, ids), read).await?;
+            known.append(&mut new);
             return Ok(Self::Transfers(
                 transfers.into_iter().zip(found).collect(),
-                names,
+                known,
             ));
         }
         let accounts = firsts::<Account>(entries);
@@ -235,6 +247,19 @@ impl Additions {
         let keys = Vec::from_iter(accounts.iter().map(key));
         let found = client.details(keys, Some).await?;
         Ok(Self::Accounts(accounts.into_iter().zip(found).collect()))
+    }
+
+    /// Removes the accounts that this part has looked up from `ids`, and returns their names. Consecutive parts tend to
+    /// use the same accounts, and a lookup of names asks every group and decrypts each name.
+    fn take_names(self, ids: &mut BTreeSet<u128>) -> BTreeMap<u128, String> {
+        let Self::Transfers(all, mut known) = self else {
+            return BTreeMap::new();
+        };
+        known.retain(|id, _| ids.contains(id));
+        for id in all.iter().flat_map(|(transfer, _)| accounts_of(transfer)) {
+            ids.remove(&id);
+        }
+        known
     }
 
     /// Reads the hold state of the reply's only entry, which is a transfer.
@@ -280,7 +305,7 @@ impl Additions {
             Self::Accounts(all) => {
                 let ((account, stored), none) = (&all[nth], StoredDetails::default());
                 let stored = stored.as_ref().unwrap_or(&none);
-                out.text("balance", &Posted::of(account).to_string());
+                out.balance(Posted::of(account));
                 out.number("version", account.version().into());
                 out.number(
                     "attachment_version",
@@ -293,4 +318,15 @@ impl Additions {
             Self::State(None) | Self::None => {}
         });
     }
+}
+
+#[test]
+fn a_part_looks_up_only_the_accounts_that_the_previous_part_lacks() {
+    let rows =
+        [(1, 2), (2, 3)].map(|(debit, credit)| (Transfer::default().between(debit, credit), None));
+    let named = BTreeMap::from([(1, "kept".to_owned()), (3, "unused".to_owned())]);
+    let mut ids = BTreeSet::from([1, 2, 4]);
+    let known = Additions::Transfers(rows.into(), named).take_names(&mut ids);
+    assert_eq!(known, BTreeMap::from([(1, "kept".to_owned())]));
+    assert_eq!(ids, BTreeSet::from([4]));
 }

@@ -13,6 +13,7 @@ use tables::changes::{self, type_name};
 use tables::fields::flag_names;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::books::Posted;
 use crate::details::{Object, add_stored};
 use crate::presentation::Forms;
 use crate::problem::Problem;
@@ -270,6 +271,17 @@ impl Object for Writer<'_> {
     fn number(&mut self, name: &str, value: u128) {
         self.name(name);
         self.digits(name, value);
+    }
+
+    fn balance(&mut self, posted: Posted) {
+        self.name("balance");
+        let start = self.out.len();
+        self.out.push(b'"');
+        self.out
+            .extend((posted.debits > posted.credits).then_some(b'-'));
+        self.serialize(&posted.credits.abs_diff(posted.debits));
+        self.out.push(b'"');
+        self.reform("balance", start);
     }
 
     fn metadata(&mut self, json: &str) {

@@ -54,9 +54,12 @@ fn write_metadata<S: Serializer>(text: &Option<String>, out: S) -> Result<S::Ok,
 }
 
 fn read_metadata<'de, D: Deserializer<'de>>(parser: D) -> Result<Option<String>, D::Error> {
-    Attachment::parse_metadata(<&RawValue>::deserialize(parser)?.get())
-        .map(Some)
-        .map_err(|_| serde::de::Error::custom("invalid metadata"))
+    let json = <&RawValue>::deserialize(parser)?;
+    let is_object = json.get().starts_with('{') && json.get().len() <= UNTRIMMED_BYTES_MAX;
+    match is_object.then(|| canonical(json, 0)).flatten() {
+        None => Err(serde::de::Error::custom("invalid metadata")),
+        metadata => Ok(metadata),
+    }
 }
 
 /// Returns valid JSON with sorted members and without white space, or `None` if common parsers would fail on it.
@@ -95,6 +98,8 @@ fn canonical(json: &RawValue, depth: usize) -> Option<String> {
                     .join(",")
             ))
         }
+        // A valid string without escapes has no character that needs one.
+        b'"' if !text.contains('\\') => Some(text.to_owned()),
         _ => Some(match serde_json::from_str(text).ok()? {
             Value::Number(_) => text.to_owned(),
             other => other.to_string(),
@@ -174,11 +179,12 @@ impl Attachment {
         let object = object.ok_or_else(|| {
             Fault::of_value(text, "is no JSON object", r#"write it as in {"order": 17}"#)
         })?;
-        let cause = format!(
-            "has more than {DEPTH_MAX} levels, or a number, a name or an escape that JSON parsers refuse"
-        );
-        canonical(object, 0)
-            .ok_or_else(|| Fault::of_value(text, &cause, "write that part as a string"))
+        canonical(object, 0).ok_or_else(|| {
+            let cause = format!(
+                "has more than {DEPTH_MAX} levels, or a number, a name or an escape that JSON parsers refuse"
+            );
+            Fault::of_value(text, &cause, "write that part as a string")
+        })
     }
 }
 
@@ -191,6 +197,12 @@ fn metadata_keeps_its_numbers_and_has_one_form() {
     assert_eq!(
         metadata.as_deref(),
         Some(r#"{"a":{},"b":[7.800e-28,1.00000000000000000001]}"#)
+    );
+    assert_eq!(
+        Attachment::parse_metadata(r#"{"a": "é/", "b": "\u00e9\/"}"#)
+            .ok()
+            .as_deref(),
+        Some(r#"{"a":"é/","b":"é/"}"#)
     );
     let one = Attachment {
         metadata,

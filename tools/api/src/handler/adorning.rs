@@ -217,7 +217,7 @@ impl<'a> Rows<'a> {
 }
 
 /// Reads the extra data, such as details, for these entries of a reply. `account` is the account that the request
-/// names.
+/// names, and `previous` is the data of the preceding entries.
 async fn additions(
     client: &LedgerClient,
     options: &Options,
@@ -225,9 +225,10 @@ async fn additions(
     entries: &[&[u8]],
     is_list: bool,
     account: Option<u128>,
+    previous: Additions,
 ) -> Result<Additions, LedgerClientError> {
     if options.details != 0 && [TRANSFER.name, ACCOUNT.name].contains(&of.name) {
-        Additions::details(client, of, entries).await
+        Additions::details(client, of, entries, previous).await
     } else if !is_list && of.name == TRANSFER.name {
         Additions::state(client, entries).await
     } else if options.has_decimals() && of.field("ledger").is_none() {
@@ -384,8 +385,9 @@ impl Handler {
                 let ledgers = Vec::from_iter(of.column("ledger", &found).map(|one| one as u32));
                 scales.learn(&client, ledgers).await?;
             }
+            let mut more = Additions::None;
             for part in entries.chunks(PART_ROWS_MAX) {
-                let more = additions(&client, &options, of, part, is_list, account).await?;
+                more = additions(&client, &options, of, part, is_list, account, more).await?;
                 if let Additions::Ledgers(all) = &more {
                     let ledgers = Vec::from_iter(all.iter().flatten().copied());
                     scales.learn(&client, ledgers).await?;
@@ -394,7 +396,7 @@ impl Handler {
                     rows.push(|out| more.write(out, of, nth, entry))?;
                 }
             }
-            drop(entries);
+            drop((entries, more));
             drop(found);
             rows.finish()
         };
