@@ -164,13 +164,13 @@ fn blank_an_archive() -> Fixture {
             (next, applied) = (page.next, page.applied);
             entries.extend(page.entries);
         }
-        let is_done = entries[0].index > 1 && !entries.iter().any(|one| has(&one.payload, &NAME));
+        let is_done = !entries.iter().any(|one| has(&one.payload, &NAME));
         (is_done.then_some(entries)).ok_or_else(|| "the archived log is blanked".to_owned())
     });
     assert!(
         entries
             .iter()
-            .zip(2..)
+            .zip(1..)
             .all(|(one, index)| one.index == index)
     );
     let of_account = |payload: &[u8]| has(payload, &4711_u128.to_le_bytes());

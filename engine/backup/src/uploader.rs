@@ -31,6 +31,7 @@ use cold::scheduler::Scheduler;
 use cold::store::ObjectStore;
 use cold::tier::Tier;
 use sealed::SegmentReader;
+use shard::group::redaction::blanked_in;
 use shard::log_archive::offload::{LookupOutcome, LookupResult, StoreCounts, Upload, UploadResult};
 use shard::log_archive::orders::{Event, Standing};
 
@@ -220,7 +221,7 @@ impl<S: ObjectStore> Uploader<S> {
         }
     }
 
-    /// Starts to upload a sealed segment, unless the node's disk has damaged it.
+    /// Starts to upload a sealed segment, unless the node's disk has damaged it or it has blanked entries.
     pub fn offer(&mut self, upload: Upload) {
         let Upload {
             group,
@@ -232,18 +233,22 @@ impl<S: ObjectStore> Uploader<S> {
         // Copy the file, so that the upload sends exactly the bytes that are verified. A mapped file could be read from
         // the disk again.
         let file: wal::archive::Contents = std::sync::Arc::new((*file).as_ref().to_vec());
-        if let Err(damage) = SegmentReader::open((*file).as_ref()).and_then(|it| it.verify_stored())
-        {
+        let blanked = SegmentReader::open((*file).as_ref())
+            .and_then(|segment| segment.verify_stored().map(|()| blanked_in(&segment)));
+        if let Err(damage) = &blanked {
             let cause = format!(
                 "the sealed segment of group {group} from entry {first} on is damaged and is not stored: {damage}"
             );
             self.fail(group, Work::Segment, cause);
-            let (receipt, damaged) = (None, Event::Damaged(first));
-            let answers = [
-                Answer::Event(damaged),
-                Answer::Uploaded(UploadResult { group, receipt }),
-            ];
-            self.answers.extend(answers.map(|answer| (group, answer)));
+            (self.answers).push_back((group, Answer::Event(Event::Damaged(first))));
+        }
+        if !blanked.as_ref().is_ok_and(Vec::is_empty) {
+            let result = UploadResult {
+                group,
+                receipt: None,
+                blanked: blanked.unwrap_or_default(),
+            };
+            self.answers.push_back((group, Answer::Uploaded(result)));
             return;
         }
         let sizes = self.page_sizes;
@@ -316,7 +321,11 @@ impl<S: ObjectStore> Uploader<S> {
             Err(error) => self.refuse(group, Work::Segment, error.to_string()),
         }
         let receipt = result.as_ref().ok().map(survey::receipt);
-        let result = UploadResult { group, receipt };
+        let result = UploadResult {
+            group,
+            receipt,
+            blanked: Vec::new(),
+        };
         self.answers.push_back((group, Answer::Uploaded(result)));
     }
 

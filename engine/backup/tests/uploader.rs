@@ -20,12 +20,14 @@ use cold::store::{ObjectStore, Outcome, Task};
 use machine::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
 use sealed::{Codec, Entry, SegmentSpec, SegmentWriter, Taken};
+use shard::group::entry::EntryHead;
 use shard::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use shard::group::sealed_segments::History;
 use shard::log_archive::merge::merge_segments;
 use shard::log_archive::offload::Upload;
 use shard::log_archive::orders::{Event, Mismatch, Order, StoredLog};
 use wal::archive::Name;
+use zerocopy::IntoBytes;
 
 use crate::simulated_time::{EPOCH, finish};
 
@@ -51,11 +53,21 @@ fn segment(first: u64, last: u64) -> Upload {
 
 /// Returns a segment in which each entry's header is filled with the byte `fill`.
 fn sealed_with(codec: Codec, fill: u8, first: u64, last: u64) -> Upload {
+    sealed_with_heads(codec, |_| [fill; 48], first, last)
+}
+
+/// Returns a segment whose entries have the heads that `head_of` returns for their indexes.
+fn sealed_with_heads(
+    codec: Codec,
+    head_of: impl Fn(u64) -> [u8; 48],
+    first: u64,
+    last: u64,
+) -> Upload {
     let mut spec = SegmentSpec::new(CLUSTER, 0);
     spec.codec = codec;
     let (mut writer, mut file) = (SegmentWriter::new(spec, first).unwrap(), Vec::new());
     for index in first..=last {
-        let (term, time, head) = (1, index, &[fill; 48]);
+        let (term, time, head) = (1, index, &head_of(index));
         let entry = Entry {
             index,
             term,
@@ -429,6 +441,24 @@ fn a_segment_overtakes_a_state_and_a_damaged_one_is_not_stored() {
         [Answer::Event(Event::Damaged(10)), Answer::Uploaded(_)]
     ));
     assert_eq!(leader.stored_log(), [(1, 9)]);
+}
+
+#[test]
+fn a_segment_with_blanked_entries_is_not_stored_and_is_no_failure() {
+    let head_of = |index: u64| -> [u8; 48] {
+        let head = EntryHead::command(Index(0), index, 1, index, 1).at_level(6);
+        let head = head.blanked(index.is_multiple_of(4));
+        head.as_bytes().try_into().unwrap()
+    };
+    let mut leader = Leader::new(Memory::new(), Policy::Keep, 0);
+    (leader.uploader).offer(sealed_with_heads(Codec::Plain, head_of, 1, 9));
+    let Some(Answer::Uploaded(result)) = leader.run() else {
+        panic!("every upload is answered");
+    };
+    assert_eq!((result.receipt, result.blanked), (None, vec![4, 8]));
+    assert_eq!(leader.uploader.refusal(), None);
+    assert!(leader.upload(sealed_with_heads(Codec::Plain, head_of, 5, 7)));
+    assert_eq!(leader.stored_log(), [(5, 7)]);
 }
 
 #[test]

@@ -496,7 +496,11 @@ impl StoreClient for SimStoreClient {
                     segment.hash.0,
                 )
             });
-            upload_results.push(UploadResult { group, receipt });
+            upload_results.push(UploadResult {
+                group,
+                receipt,
+                blanked: Vec::new(),
+            });
         }
     }
 

@@ -14,6 +14,7 @@ use sealed::{Codec, SegmentReader};
 use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::packing::Packed;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use zerocopy::IntoBytes;
 
 use crate::chronicle::Chronicle;
 use crate::node::Node;
@@ -122,7 +123,7 @@ impl SealedJudges {
             let head = EntryHead::parse(&entry.head).map_err(|_| otherwise(next))?;
             let mut hasher = Xxh3::new();
             hasher.update(&entry.term.to_le_bytes());
-            hasher.update(&entry.head);
+            hasher.update(head.blanked(false).as_bytes());
             match head.operation {
                 PUT_ATTACHMENTS => has_keys = true,
                 _ => hasher.update(&entry.payload),

@@ -12,7 +12,8 @@
 //! 42  u8   packing    0 the client's bytes, 1 packed rows (`packing`)
 //! 43  u8   level      the group's format level: see [`LEVEL`]
 //! 44  u8   guard      1 from level 2 on, else 0
-//! 45  3 B  zero
+//! 45  u8   blanked    1 if erased plaintext in the payload was overwritten with zeros, else 0
+//! 46  2 B  zero
 //! ```
 //!
 //! - The head and the payload have the same bytes in the log of every replica.
@@ -66,7 +67,8 @@ pub struct EntryHead {
     /// See [`LEVEL`].
     pub level: u8,
     guard: u8,
-    zero: [u8; 3],
+    blanked: u8,
+    zero: [u8; 2],
 }
 
 /// The kind of an entry's content.
@@ -129,7 +131,8 @@ impl EntryHead {
             packing: 0,
             level: 0,
             guard: 0,
-            zero: [0; 3],
+            blanked: 0,
+            zero: [0; 2],
         }
     }
 
@@ -148,11 +151,25 @@ impl EntryHead {
         self
     }
 
-    /// Clears the packing flag and the format level, for older readers that understand neither.
+    /// Records whether erased plaintext in the payload was overwritten with zeros. Only a sealed segment has such an
+    /// entry, which must never be applied.
+    #[must_use]
+    pub const fn blanked(mut self, is_blanked: bool) -> Self {
+        self.blanked = is_blanked as u8;
+        self
+    }
+
+    /// Returns whether erased plaintext in the payload was overwritten with zeros.
+    #[must_use]
+    pub const fn is_blanked(&self) -> bool {
+        self.blanked != 0
+    }
+
+    /// Clears the flags and the format level, for older readers that do not understand them.
     #[must_use]
     pub(crate) const fn plain(mut self) -> Self {
         self.packing = 0;
-        self.at_level(0)
+        self.blanked(false).at_level(0)
     }
 
     /// Returns whether the payload is packed ([`crate::group::packing`]).
@@ -181,7 +198,7 @@ impl EntryHead {
             return Err(EntryHeadError::Kind(head.kind));
         }
         let is_known = head.level <= LEVEL && head.guard == u8::from(head.level > 1);
-        if !is_known || head.zero != [0; 3] || head.packing > 1 {
+        if !is_known || head.zero != [0; 2] || head.packing > 1 || head.blanked > 1 {
             return Err(EntryHeadError::Reserved);
         }
         Ok(head)

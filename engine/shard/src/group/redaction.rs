@@ -1,14 +1,18 @@
 //! Finds and zeroes the encryption keys of erased data in the entries of sealed segments.
 //!
-//! A redacted entry keeps its index, its term and its head. Only its payload and checksum change.
+//! - A redacted entry keeps its index, its term and its head. Only its payload and checksum change.
+//! - An entry from below format level 7 has no keys, so its erased plaintext is overwritten (*blanked*). It would then
+//!   replay to another state. A flag in its head says so, and stays with every copy of the entry.
 
 use std::collections::BTreeMap;
 
 use machine::ids::Index;
+use machine::levels::Features;
 use machine::redaction::Redactor;
 use machine::state_machine::Command;
-use sealed::OwnedEntry;
+use sealed::{OwnedEntry, SegmentReader};
 use xxhash_rust::xxh3::xxh3_64;
+use zerocopy::IntoBytes;
 
 use crate::group::entry::{EntryHead, EntryHeadError, EntryKind};
 use crate::group::packing::repack;
@@ -54,8 +58,6 @@ pub struct Owners {
     stamps: Vec<(u32, u32)>,
     /// The index of the last entry that contains erased data as plaintext, or 0.
     pub last_in_clear: u64,
-    /// True if an entry contains erased data as plaintext, or did so before the data was overwritten with zeros.
-    pub(crate) needs_blanks: bool,
 }
 
 impl Owners {
@@ -90,7 +92,6 @@ impl Owners {
         if needs_blanks && redactor.blank(group, head.level, command).is_some() {
             self.last_in_clear = entry.index;
         }
-        self.needs_blanks |= needs_blanks;
         Ok(has_erased_keys)
     }
 
@@ -114,31 +115,49 @@ pub fn redact(
     rewrite(entry, |level, command| {
         redactor.redact(group, level, command)
     })
+    .map(drop)
 }
 
-/// Zeroes the erased data that a group's entry contains as plaintext. The entry must not be replayed afterwards.
+/// Zeroes the erased data that a group's entry contains as plaintext, and flags the entry if that changes it.
 pub(crate) fn blank(
     redactor: &dyn Redactor,
     group: u64,
     entry: &mut OwnedEntry,
 ) -> Result<(), EntryHeadError> {
-    rewrite(entry, |level, command| {
-        redactor.blank(group, level, command)
-    })
+    let change = |level, command: Command<'_>| redactor.blank(group, level, command);
+    if let Some(head) = rewrite(entry, change)? {
+        entry.head = head.blanked(true).as_bytes().to_vec();
+    }
+    Ok(())
+}
+
+/// Returns whether an entry is blanked, and so must not be applied.
+pub(crate) fn is_blanked(entry: &OwnedEntry) -> bool {
+    EntryHead::parse(&entry.head).is_ok_and(|head| head.is_blanked())
+}
+
+/// Returns the indexes of a segment's blanked entries. A group's format level never falls, so the search ends at the
+/// first entry whose level has no plaintext.
+#[must_use]
+pub fn blanked_in(segment: &SegmentReader<&[u8]>) -> Vec<u64> {
+    let is_encrypted = |head: EntryHead| Features::of(head.level).encrypted_attachments;
+    let entries = segment.entries(0).map_while(Result::ok);
+    let old = entries.take_while(|entry| !EntryHead::parse(&entry.head).is_ok_and(is_encrypted));
+    old.filter(is_blanked).map(|entry| entry.index).collect()
 }
 
 /// Replaces an entry's payload by the result of `change`, which gets the entry's format level and
-/// its unpacked command.
+/// its unpacked command. Returns the entry's head if the payload was replaced.
 fn rewrite(
     entry: &mut OwnedEntry,
     change: impl FnOnce(u8, Command<'_>) -> Option<Vec<u8>>,
-) -> Result<(), EntryHeadError> {
+) -> Result<Option<EntryHead>, EntryHeadError> {
     let mut room = Vec::new();
     let Some((head, command)) = command_of(entry, &mut room)? else {
-        return Ok(());
+        return Ok(None);
     };
     let Some(mut payload) = change(head.level, command) else {
-        return Ok(());
+        return Ok(None);
     };
     if head.is_packed() {
         let packed = repack(&payload).ok_or(EntryHeadError::Packing)?;
@@ -149,10 +168,11 @@ fn rewrite(
         payload = packed;
     }
     (entry.payload_crc, entry.payload) = (crc32fast::hash(&payload), payload);
-    Ok(())
+    Ok(Some(head))
 }
 
-/// Returns whether two entries are equal, apart from erased keys that were zeroed in only one of them.
+/// Returns whether two entries are equal, apart from erased keys that were zeroed in only one of them. If one is
+/// blanked, only the terms and the heads are compared.
 pub(crate) fn are_copies(redactor: Option<&dyn Redactor>, entries: [&OwnedEntry; 2]) -> bool {
     let without_keys = |entry: &OwnedEntry| {
         let mut room = Vec::new();
@@ -161,6 +181,13 @@ pub(crate) fn are_copies(redactor: Option<&dyn Redactor>, entries: [&OwnedEntry;
         Some(zeroed.unwrap_or_else(|| command.payload.to_vec()))
     };
     let [one, other] = entries;
+    if is_blanked(one) || is_blanked(other) {
+        let bare = |entry: &OwnedEntry| {
+            let head = EntryHead::parse(&entry.head).ok()?.blanked(false);
+            Some((entry.term, head.as_bytes().to_vec()))
+        };
+        return bare(one) == bare(other);
+    }
     (one.term, &one.head) == (other.term, &other.head)
         && (one.payload_crc == other.payload_crc
             || without_keys(one).is_some_and(|own| Some(own) == without_keys(other)))
@@ -184,7 +211,6 @@ fn command_of<'a>(
 #[cfg(test)]
 mod tests {
     use machine::redaction::{KeyPlace, SnapshotRedaction};
-    use zerocopy::IntoBytes;
 
     use super::*;
 
@@ -206,7 +232,7 @@ mod tests {
         }
 
         fn blank(&self, _: u64, _: u8, _: Command<'_>) -> Option<Vec<u8>> {
-            None
+            Some(vec![0; 2])
         }
 
         fn erasures(&self, _: u64) -> Vec<(u128, u64)> {
@@ -245,5 +271,16 @@ mod tests {
             assert!(!is_copy(&later) && !is_copy(&entry(5, &plain)));
             assert!(are_copies(None, [&original; 2]) && !are_copies(None, [&original, &redacted]));
         }
+    }
+
+    #[test]
+    fn a_blanked_entry_says_so_and_remains_a_copy_of_its_original() {
+        let (original, later) = (entry(5, &[7; 2]), entry(6, &[7; 2]));
+        let mut changed = original.clone();
+        redact(&FirstByte, 0, &mut changed).unwrap();
+        assert!(!is_blanked(&changed));
+        blank(&FirstByte, 0, &mut changed).unwrap();
+        assert!(is_blanked(&changed));
+        assert!(are_copies(None, [&changed, &original]) && !are_copies(None, [&changed, &later]));
     }
 }

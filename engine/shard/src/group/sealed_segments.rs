@@ -4,7 +4,7 @@
 //! - A file is listed once it is durable and open. It may then be read in place.
 //! - `stored` holds the entries that the group's log confirms to be in the object store. Only the
 //!   local copies of these entries may be deleted, unless there is no object store and the local
-//!   files exceed their limit.
+//!   files exceed their limit. It includes entries that have expired there, and those that the store must not take.
 //! - An upload receipt that names an object store counts only if this node uses that store. After a move to another
 //!   store, the node's copy may be the only one from which the new store can get the entries.
 //! - Files may overlap for a while, because a replacement becomes durable before the files that it
@@ -131,9 +131,6 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
-    /// True once the log's first entry has been deleted on purpose, so that nobody can replay the log. A replay must be
-    /// prevented because erased data in later entries was overwritten with zeros.
-    lacks_first_entry: bool,
     /// The index of the snapshot that the replica has last loaded. The replica may have missed upload
     /// receipts in the entries up to that index.
     pub(crate) skipped_upto: u64,
@@ -209,15 +206,6 @@ impl SealedSegments {
     pub(crate) fn pass(&mut self, first: u64, last: u64) {
         self.passed.insert(first, last);
         self.lost.remove(first, last);
-    }
-
-    /// Drops the log's first entry, so that the log cannot be replayed from its start. The first call returns the
-    /// file that has that entry, and the caller must rebuild the file without it.
-    pub(crate) fn give_up_first_entry(&mut self) -> Option<SealedSegment> {
-        let is_new = !std::mem::replace(&mut self.lacks_first_entry, true);
-        self.pass(1, 1);
-        let file = self.files.first().filter(|file| is_new && file.first == 1);
-        file.cloned()
     }
 
     /// Records that the entry at `index` cannot be read from the log and must be fetched from a
@@ -300,9 +288,7 @@ impl SealedSegments {
     pub(crate) fn unneeded(&self, is_busy: &dyn Fn(u64) -> bool) -> Vec<u64> {
         let mut gone: Vec<u64> = Vec::new();
         for file in self.files.iter().filter(|file| !is_busy(file.first)) {
-            let first = file.first.max(1 + u64::from(self.lacks_first_entry));
-            let kept = (first <= file.last).then_some(first);
-            let rest = kept.and_then(|first| self.stored.rest_of(first, file.last));
+            let rest = self.stored.rest_of(file.first, file.last);
             let is_elsewhere = rest.is_none_or(|(first, last)| {
                 self.files.iter().any(|other| {
                     other.first != file.first

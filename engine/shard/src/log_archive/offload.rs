@@ -12,6 +12,8 @@
 //!   its local copies only after it has applied the receipt, and only if the receipt is for its own store.
 //! - A step that fails or whose reply is lost is repeated. That is idempotent, because an upload
 //!   first looks for its entries in the store's manifest.
+//! - A [blanked](crate::group::redaction) entry is never uploaded, because a restore must not replay it. It counts as
+//!   stored and expired, so the next receipt makes all replicas delete it. The backup gets a snapshot after the gap.
 //! - Nodes may compress the same entries to different bytes, so replicas compare entries and never files.
 
 use std::collections::BTreeMap;
@@ -52,13 +54,16 @@ pub struct Upload {
 }
 
 /// The result of an upload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadResult {
     /// The group whose segment was uploaded.
     pub group: u64,
     /// The receipt for the range that the store holds, which may differ from the uploaded range. It
     /// is `None` if the upload failed and must be retried.
     pub receipt: Option<Receipt>,
+    /// The indexes of the segment's blanked entries. If there are any, nothing was uploaded, and the other entries must
+    /// be offered again without them.
+    pub blanked: Vec<u64>,
 }
 
 /// The outcome of looking up an entry in the object store.
@@ -516,6 +521,12 @@ impl ArchivedLogs {
         };
         self.offloading.under_way.remove(&slot);
         self.offloading.look_again = true;
+        if !upload_result.blanked.is_empty() {
+            for index in upload_result.blanked {
+                context.groups[slot].files.sealed.confirm(0, index, index);
+            }
+            return;
+        }
         let Some(receipt) = upload_result.receipt else {
             self.sealing.counts.store_failures += 1;
             self.offloading.space.failed();

@@ -12,14 +12,12 @@
 //!   has had data erased since the last scan.
 //! - Zeroing keys does not help if an entry contains erased data as plaintext. With an object store, such an entry is
 //!   uploaded, and the backup's retention decides how long it stays. Without a store, the plaintext is overwritten with
-//!   zeros (*blanked*). The log's first entry, which has no command, is deleted beforehand. A later backup must then
-//!   begin with a snapshot, and never replays a blanked entry.
+//!   zeros (*blanked*). A store that is added later never gets a blanked entry ([`crate::log_archive::offload`]).
 //! - A damaged segment stays as it is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use machine::ids::Time;
 use machine::redaction::Redactor;
 use sealed::SegmentReader;
 
@@ -58,8 +56,8 @@ struct Scan {
 enum Step {
     /// The step has read about this many bytes, and the scan continues.
     Continues(usize),
-    /// The segment must be rebuilt with only its entries from this index on. That may leave no entries.
-    Rebuild(SealedSegment, u64),
+    /// The segment must be rebuilt.
+    Rebuild(SealedSegment),
     Done,
 }
 
@@ -101,18 +99,11 @@ impl GroupRedaction {
             return Step::Continues(bytes);
         }
         let (scan, is_intact) = (self.scan.take().expect("just seen"), read.is_none());
-        let may_blank = is_intact && !has_store && scan.owners.needs_blanks;
-        if may_blank && let Some(file) = sealed.give_up_first_entry() {
-            return Step::Rebuild(file, 2);
-        }
-        let must_blank = may_blank && scan.owners.last_in_clear > 0;
+        let is_due = scan.has_erased_keys || !has_store && scan.owners.last_in_clear > 0;
         // Skip a segment that was merged or deleted meanwhile. Scan it again if it was rebuilt.
         match sealed.same_file(&scan.file) {
             None => {}
-            Some(_) if must_blank || is_intact && scan.has_erased_keys => {
-                let first = scan.file.first;
-                return Step::Rebuild(scan.file, first);
-            }
+            Some(_) if is_intact && is_due => return Step::Rebuild(scan.file),
             Some(file) => {
                 file.owners = is_intact.then(|| Arc::new(scan.owners));
                 self.next = file.last + 1;
@@ -167,7 +158,6 @@ impl ArchivedLogs {
         &mut self,
         context: &mut Context<'_, I>,
         options: &History,
-        now: Time,
     ) -> usize {
         let has_store = self.offloading.has_store();
         let Some(mut due) = self.sealing.redactions.due.first_entry() else {
@@ -181,11 +171,8 @@ impl ArchivedLogs {
         match (due.get_mut()).step(group, &mut context.groups[slot].files.sealed, has_store) {
             Step::Continues(bytes) => return bytes,
             Step::Done => _ = due.remove(),
-            Step::Rebuild(file, first) if first > file.last => {
-                self.remove_unneeded(context, slot, now);
-            }
-            Step::Rebuild(file, first) => {
-                let (last, redactor) = (file.last, due.get().redactor.clone());
+            Step::Rebuild(file) => {
+                let (first, last, redactor) = (file.first, file.last, due.get().redactor.clone());
                 match SegmentBuilder::new(slot, group, first, last, vec![file], options) {
                     Ok(builder) => {
                         self.sealing.builder = Some(builder.redacting(redactor, !has_store));

@@ -311,7 +311,7 @@ impl ArchivedLogs {
     ) -> bool {
         let has_budget = slice.bytes > 0 && now < slice.until;
         if has_budget {
-            let bytes = self.redaction_step(context, options, now);
+            let bytes = self.redaction_step(context, options);
             slice.bytes = slice.bytes.saturating_sub(bytes.max(1));
         }
         has_budget

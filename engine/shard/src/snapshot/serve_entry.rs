@@ -7,6 +7,8 @@ use wal::ReadError;
 use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
+use crate::group::redaction::is_blanked;
+use crate::peers::request_kinds::OLD_ENTRY;
 use crate::snapshot::Snapshots;
 use crate::snapshot::serve::{PeerRequest, READ_BIT};
 
@@ -45,7 +47,9 @@ impl Snapshots {
                 // has lost its snapshot would replay the entire archived log.
                 let slot = slot.filter(|_| request.term.is_none());
                 let sealed = slot.map(|slot| &context.groups[slot].files.sealed);
-                match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
+                let entry = sealed.and_then(|sealed| sealed.entry(index).ok().flatten());
+                // Only backfill gets a blanked entry, because a peer that repairs its log may apply what it gets.
+                match entry.filter(|entry| request.head.kind == OLD_ENTRY || !is_blanked(entry)) {
                     Some(entry) => {
                         let payload = entry.payload.into();
                         self.serves

@@ -3,10 +3,14 @@
 
 use machine::ids::{GroupId, Index};
 use net::request::Status;
+use sealed::{SegmentReader, SegmentWriter, Taken};
+use shard::group::entry::EntryHead;
 use shard::group::manifest::snapshot_name;
 use shard::log_archive::orders::Mismatch;
 use shard::setup::RetentionOptions;
+use wal::archive::FileKind;
 use wal::device::memory::Crash;
+use zerocopy::IntoBytes;
 
 use crate::sealed_segments::TINY;
 use crate::snapshots::{SMALL, add_many, noise};
@@ -280,6 +284,72 @@ fn a_lagging_node_keeps_the_entries_that_only_the_former_store_has() {
     write_barrier(&mut world, false);
     world.run_until(20 * SECOND, "the new store has the entry", may_delete);
     assert!(is_unbroken(&new) && new.entry(0, index).is_some());
+}
+
+/// Returns a copy of a sealed segment in which the entries with these indexes are flagged as blanked. All entries
+/// after `former` get a format level that has plaintext.
+fn with_blanks(file: &[u8], former: u64, indexes: &[u64]) -> Vec<u8> {
+    let segment = SegmentReader::open(file).unwrap();
+    let mut writer = SegmentWriter::new(segment.spec().clone(), segment.first()).unwrap();
+    let mut copy = Vec::new();
+    for mut entry in segment.entries(0).map(Result::unwrap) {
+        if entry.index > former {
+            let head = EntryHead::parse(&entry.head).unwrap().at_level(6);
+            let head = head.blanked(indexes.contains(&entry.index));
+            entry.head = head.as_bytes().to_vec();
+        }
+        while writer.append(&entry.borrow(), 1 << 20, &mut copy).unwrap() == Taken::Part {}
+    }
+    while !writer.finish(1 << 20, &mut copy).unwrap() {}
+    copy
+}
+
+#[test]
+fn a_former_store_gets_all_entries_but_the_blanked_ones_and_no_node_keeps_those() {
+    let vault = Vault::identified(7);
+    let mut world = cluster(3, SMALL, &vault);
+    let index = write_barrier(&mut world, false);
+    await_stored(&mut world, &vault, index);
+    world.run_for(SECOND);
+    let former = vault.files(0).last().unwrap().1;
+    world.vault = None;
+    (1..=3).for_each(|node| world.restart(node, Crash::Everything));
+    world.elect();
+    add_many(&mut world, 0..160, 50_000);
+    world.run_for(SECOND);
+    let files = |world: &World, node| {
+        let sealed = world.shard(node).sealed_of(GroupId(0)).unwrap();
+        Vec::from_iter(sealed.files().iter().map(|it| it.first..=it.last))
+    };
+    let end = *files(&world, 1)[0].end();
+    let mut blanked = vec![former + 10, former + 11, former + 13];
+    blanked.extend((end > former + 10).then_some(end));
+
+    // The third node has not blanked the entries, and returns last.
+    world.kill_all(Crash::Nothing);
+    world.vault = Some(vault.clone());
+    for node in [1, 2] {
+        for name in world.files(node, FileKind::Sealed) {
+            world.stores[node as usize - 1]
+                .edit(name, |bytes| *bytes = with_blanks(bytes, former, &blanked));
+        }
+        world.start(node);
+    }
+    let last = write_barrier(&mut world, true);
+    let is_settled = |index| vault.entry(0, index).is_none() == blanked.contains(&index);
+    world.run_until(
+        60 * SECOND,
+        "the other entries and a state are stored",
+        |_| !vault.states().is_empty() && (1..=last).all(is_settled),
+    );
+    world.start(3);
+    world.run_for(5 * SECOND);
+    write_barrier(&mut world, false);
+    world.run_until(60 * SECOND, "no node keeps a blanked entry", |world| {
+        let mut kept = (1..=3).flat_map(|node| files(world, node));
+        kept.all(|file| blanked.iter().all(|index| !file.contains(index)))
+    });
+    assert!((1..=last).all(is_settled));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sealed::SegmentReader;
 use shard::group::manifest::{FileId, Manifest};
 use shard::group::receipt::Receipt;
+use shard::group::redaction::blanked_in;
 use shard::log_archive::offload::{
     LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult,
 };
@@ -224,11 +225,13 @@ impl Inner {
         let group = upload.group;
         let step = self.steps;
         self.steps += 1;
+        let segment = SegmentReader::open(upload.contents.as_ref().as_ref());
         let nothing = UploadResult {
             group,
             receipt: None,
+            blanked: segment.map(|it| blanked_in(&it)).unwrap_or_default(),
         };
-        if self.failing.contains(&step) {
+        if self.failing.contains(&step) || !nothing.blanked.is_empty() {
             return nothing;
         }
         let files = self.files.range((group, 0)..=(group, upload.last));
@@ -247,8 +250,8 @@ impl Inner {
             return nothing;
         }
         UploadResult {
-            group,
             receipt: Some(self.receipt(group, first)),
+            ..nothing
         }
     }
 }
@@ -275,6 +278,7 @@ impl StoreClient for VaultClient {
             true => UploadResult {
                 group: upload.group,
                 receipt: None,
+                blanked: Vec::new(),
             },
             false => inner.store(upload),
         }));
