@@ -16,6 +16,7 @@ use serde::Deserialize;
 
 use crate::client::nanos;
 use crate::client::search::{Reply, ReportedNodes, Search, TIMEOUT};
+use crate::client::upstreams::Upstreams;
 use crate::config::clock::SystemClock;
 use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
@@ -202,6 +203,16 @@ impl Discovery {
     #[must_use]
     pub const fn layout(&self) -> &Layout {
         &self.layout
+    }
+
+    /// Returns a client's links to these nodes, which connect on demand. Their poll tokens begin at 0.
+    #[must_use]
+    pub fn upstreams(&self) -> Upstreams {
+        let mut upstreams = Upstreams::new(&self.layout, self.founding.clone(), 0);
+        if let Some(tls) = &self.tls {
+            upstreams.secure(tls.reception());
+        }
+        upstreams
     }
 
     /// Returns the search with which a client finds these nodes again.

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use machine::caller::Caller;
 use machine::ids::{NodeId, Time};
 use mio::net::TcpStream;
-use mio::{Interest, Registry, Token};
+use mio::{Events, Interest, Registry, Token};
 use net::founding::ExpectedFounding;
 use net::frame::{Codec, Kind};
 use net::handshake::Welcome;
@@ -168,6 +168,8 @@ pub struct Upstreams {
     cores: FxHashMap<usize, KnownCores>,
     /// Each node whose number of cores has changed waits here until [`Self::take_cores`] returns it.
     new_cores: Vec<(usize, u16)>,
+    /// The upstreams on which requests were queued since the last [`Self::flush`].
+    touched: Vec<usize>,
     base: usize,
     pool: Pool,
     /// The TLS configuration for connections to nodes, or `None` for plain TCP.
@@ -220,6 +222,7 @@ impl Upstreams {
             layout_cores: layout.cores,
             cores: FxHashMap::default(),
             new_cores: Vec::new(),
+            touched: Vec::new(),
             base,
             pool: Pool::new(UPSTREAM_POOL_BYTES),
             reception: None,
@@ -430,7 +433,14 @@ impl Upstreams {
         (0..self.upstreams.len()).filter(|&at| self.upstreams[at].starved)
     }
 
-    /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
+    /// Returns the upstreams to read after a poll: those that have one of these events, and the starved ones.
+    #[must_use]
+    pub fn ready(&self, events: &Events) -> Vec<usize> {
+        let woken = (events.iter()).filter_map(|event| self.by_token(event.token()));
+        Vec::from_iter(woken.chain(self.starved()))
+    }
+
+    /// Queues a request for the next [`Self::flush`], connecting first if necessary. Returns false if there is no
     /// connection and none can be opened yet. The name of the caller is never sent to another region.
     pub fn queue_for(
         &mut self,
@@ -471,12 +481,19 @@ impl Upstreams {
         upstream
             .waiting
             .push_back((request, caller.filter(|_| upstream.region.is_none())));
+        self.touched.push(at);
         true
     }
 
-    /// Sends as many queued requests as the limits allow. Returns false if the connection is lost.
-    pub fn write(&mut self, at: usize, now: Time) -> bool {
-        self.upstreams[at].write(now)
+    /// Writes once to each upstream that has new requests, as much as the limits allow. Returns the upstreams whose
+    /// connections are lost.
+    #[must_use]
+    pub fn flush(&mut self, now: Time) -> Vec<usize> {
+        self.touched.sort_unstable();
+        self.touched.dedup();
+        let upstreams = &mut self.upstreams;
+        let touched = self.touched.drain(..);
+        Vec::from_iter(touched.filter(|at| !upstreams[*at].write(now)))
     }
 
     /// Appends the answers from this node's cores to `answers`.

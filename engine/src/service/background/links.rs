@@ -37,17 +37,12 @@ impl Links {
         founding: ExpectedFounding,
         tls: Option<Tls>,
     ) -> io::Result<Self> {
-        let mut upstreams = Upstreams::new(layout, founding.clone(), 0);
-        if let Some(tls) = &tls {
-            upstreams.secure(tls.reception());
-        }
+        let discovery = Discovery::known(layout.clone(), tls).expecting(founding);
         Ok(Self {
             poll: Poll::new()?,
             events: Events::with_capacity(256),
-            upstreams,
-            search: Discovery::known(layout.clone(), tls)
-                .expecting(founding)
-                .search(),
+            upstreams: discovery.upstreams(),
+            search: discovery.search(),
             swept_at: Time(0),
         })
     }
@@ -89,12 +84,8 @@ impl Links {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
             _ => {}
         }
-        let ready = self
-            .events
-            .iter()
-            .filter_map(|event| self.upstreams.by_token(event.token()));
         let now = SystemClock.now();
-        for upstream in Vec::from_iter(ready.chain(self.upstreams.starved())) {
+        for upstream in self.upstreams.ready(&self.events) {
             let (mut answers, from) = (Vec::new(), self.upstreams.region_of(upstream));
             let lives = self.upstreams.read(upstream, now, &mut answers);
             for (head, body) in answers {
@@ -134,7 +125,6 @@ impl Links {
         for (node_index, cores) in self.upstreams.take_cores() {
             runner.set_cores(node_index, cores, now);
         }
-        let mut touched = Vec::new();
         for effect in effects {
             let Effect::Ask {
                 place: index,
@@ -153,17 +143,12 @@ impl Links {
                 crc,
                 waits: Default::default(),
             };
-            match (self.upstreams).queue_for(caller, upstream, request, self.poll.registry(), now) {
-                true => touched.push(upstream),
-                false => runner.unreachable(head.id, now),
+            if !(self.upstreams).queue_for(caller, upstream, request, self.poll.registry(), now) {
+                runner.unreachable(head.id, now);
             }
         }
-        touched.sort_unstable();
-        touched.dedup();
-        for upstream in touched {
-            if !self.upstreams.write(upstream, now) {
-                self.lose(runner, upstream, now);
-            }
+        for upstream in self.upstreams.flush(now) {
+            self.lose(runner, upstream, now);
         }
     }
 

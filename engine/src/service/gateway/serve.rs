@@ -49,7 +49,6 @@ pub(crate) struct EventLoop {
     coordinator: Coordinator,
     connections: ClientConnections,
     upstreams: Upstreams,
-    touched: Vec<usize>,
     effects: Vec<Effect>,
     swept_at: Time,
     counters: Arc<Counters>,
@@ -103,7 +102,6 @@ impl EventLoop {
             cluster: layout.cluster,
             has_peers: layout.nodes.len() > 1,
             upstreams,
-            touched: Vec::new(),
             effects: Vec::new(),
             swept_at: SystemClock.now(),
             counters: Arc::clone(counters),
@@ -347,15 +345,8 @@ impl EventLoop {
                         waits,
                     };
                     let caller = self.coordinator.caller_of(head.id);
-                    if self.upstreams.queue_for(
-                        caller,
-                        upstream,
-                        request,
-                        self.poll.registry(),
-                        now,
-                    ) {
-                        self.touched.push(upstream);
-                    } else {
+                    let registry = self.poll.registry();
+                    if !(self.upstreams).queue_for(caller, upstream, request, registry, now) {
                         self.coordinator.unreachable(head.id, now);
                     }
                 }
@@ -370,15 +361,9 @@ impl EventLoop {
     }
 
     fn write_upstreams(&mut self, now: Time) {
-        let mut touched = std::mem::take(&mut self.touched);
-        touched.sort_unstable();
-        touched.dedup();
-        for upstream in touched.drain(..) {
-            if !self.upstreams.write(upstream, now) {
-                self.lose(upstream, now);
-            }
+        for upstream in self.upstreams.flush(now) {
+            self.lose(upstream, now);
         }
-        self.touched = touched;
     }
 
     fn read_upstream(&mut self, upstream: usize, now: Time) {

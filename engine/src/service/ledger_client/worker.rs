@@ -197,12 +197,8 @@ impl Work {
             directory: Mutex::default(),
         });
         let layout = discovery.layout.clone();
-        let mut upstreams = Upstreams::new(&layout, discovery.founding.clone(), 0);
-        if let Some(tls) = &discovery.tls {
-            upstreams.secure(tls.reception());
-        }
         Ok(Self {
-            upstreams,
+            upstreams: discovery.upstreams(),
             coordinator: route.coordinator(layout.clone()),
             route,
             cluster: layout.cluster.into(),
@@ -247,10 +243,8 @@ impl Work {
         self.queue.lock().awaits_call = false;
         let now = SystemClock.now();
         self.coordinator.wall_is(SystemClock.wall());
-        for event in events {
-            if let Some(upstream) = self.upstreams.by_token(event.token()) {
-                self.read(upstream, now);
-            }
+        for upstream in self.upstreams.ready(events) {
+            self.read(upstream, now);
         }
         now
     }
@@ -506,7 +500,6 @@ impl Work {
 
     fn act(&mut self, now: Time) {
         self.share_news_of_nodes(now);
-        let mut touched = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
@@ -539,15 +532,8 @@ impl Work {
                             waits,
                         };
                         let caller = self.coordinator.caller_of(head.id);
-                        if self.upstreams.queue_for(
-                            caller,
-                            upstream,
-                            request,
-                            self.poll.registry(),
-                            now,
-                        ) {
-                            touched.push(upstream);
-                        } else {
+                        let registry = self.poll.registry();
+                        if !(self.upstreams).queue_for(caller, upstream, request, registry, now) {
                             self.coordinator.unreachable(head.id, now);
                         }
                     }
@@ -560,10 +546,8 @@ impl Work {
                 }
             }
         }
-        for upstream in touched {
-            if !self.upstreams.write(upstream, now) {
-                self.lose(upstream, now);
-            }
+        for upstream in self.upstreams.flush(now) {
+            self.lose(upstream, now);
         }
     }
 }

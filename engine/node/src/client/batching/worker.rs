@@ -1,7 +1,7 @@
 //! The thread of a batching client. It sends each *run* (a list of commands) to the leader of the run's group until the
 //! run is answered.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,16 +85,12 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(discovery: Discovery, queue: Arc<Queue<Calls>>) -> io::Result<Self> {
-        let mut upstreams = Upstreams::new(&discovery.layout, discovery.founding.clone(), 0);
-        if let Some(tls) = &discovery.tls {
-            upstreams.secure(tls.reception());
-        }
         Ok(Self {
             poll: Poll::new()?,
             queue,
             cores: BTreeMap::new(),
             caller: discovery.caller(),
-            upstreams,
+            upstreams: discovery.upstreams(),
             leaders: Leaders::default(),
             search: discovery.search(),
             layout: discovery.layout,
@@ -113,8 +109,7 @@ impl Worker {
         while !self.queue.is_stopped() {
             let now = SystemClock.now();
             self.queue.lock().awaits_call = false;
-            let ready = (events.iter()).filter_map(|event| self.upstreams.by_token(event.token()));
-            for upstream in Vec::from_iter(ready.chain(self.upstreams.starved())) {
+            for upstream in self.upstreams.ready(&events) {
                 self.read(upstream, now);
             }
             if now.since(self.swept_at) >= LOOK_NS {
@@ -181,7 +176,6 @@ impl Worker {
     /// Sends the attempts that are due.
     fn send(&mut self, now: Time) {
         self.cores.extend(self.upstreams.take_cores());
-        let mut touched = BTreeSet::new();
         for (_, mut trip) in Vec::from_iter(self.due.extract_if(.., |(at, _)| *at <= now)) {
             let lane = trip.flight.lane;
             if lane.is_read && trip.flight.run.is_abandoned() {
@@ -205,15 +199,12 @@ impl Worker {
             let registry = self.poll.registry();
             if (self.upstreams).queue_for(self.caller, upstream, question, registry, now) {
                 self.sent.insert(self.last_id, sent);
-                touched.insert(upstream);
             } else {
                 self.unsent(sent, now);
             }
         }
-        for upstream in touched {
-            if !self.upstreams.write(upstream, now) {
-                self.lose(upstream, now);
-            }
+        for upstream in self.upstreams.flush(now) {
+            self.lose(upstream, now);
         }
     }
 
