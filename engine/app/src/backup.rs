@@ -22,7 +22,8 @@ impl<A: App> Host<A> {
     /// Fails if the options, the folder or the store cannot be used, if another application or a later version has
     /// made the backup, or if the backup does not cover the time.
     pub fn restore(options: &RestoreOptions, at: Option<u64>) -> Result<Origin, RestoreFailure> {
-        Self::restorer().restore(options, at, &|progress| progress.log())
+        let restored = Self::restorer().restore(options, at, &|progress| progress.log());
+        restored.map_err(without_flags)
     }
 
     /// Runs a standby in the folder. The standby applies every new restore point until it is
@@ -31,7 +32,7 @@ impl<A: App> Host<A> {
     /// # Errors
     /// Fails at once if a restore with these options would fail. [`Standby::status`] shows later errors.
     pub fn standby(options: RestoreOptions) -> Result<Standby, RestoreFailure> {
-        Self::restorer().standby(options)
+        Self::restorer().standby(options).map_err(without_flags)
     }
 
     /// Reads every object of a backup, and replays its newest restore point. The cluster may be running.
@@ -39,7 +40,7 @@ impl<A: App> Host<A> {
     /// # Errors
     /// Fails if an object is missing or damaged, or if the replay does not give the state that the cluster had.
     pub fn verify(store: &str, keys: Option<Provider>) -> Result<Verified, RestoreFailure> {
-        Self::restorer().verify(store, keys)
+        Self::restorer().verify(store, keys).map_err(without_flags)
     }
 
     /// Returns the restorer behind `restore`, `standby` and `verify`, for a caller that wants to show their
@@ -58,6 +59,20 @@ pub(crate) fn check_finished(dir: &Path) -> Result<(), EngineError> {
         true => Err(EngineError::file("open", dir)(io::Error::other(cause))),
         false => Ok(()),
     }
+}
+
+/// Rewrites the errors that call the store `--cold`, because a restore gets its store as an argument.
+fn without_flags(failure: RestoreFailure) -> RestoreFailure {
+    let (store, cause) = match failure {
+        RestoreFailure::Engine(EngineError::ColdAddress { source, .. }) => {
+            ("the object store".to_owned(), source.to_string())
+        }
+        RestoreFailure::Engine(EngineError::ColdStore { address, source }) => {
+            (address, source.to_string())
+        }
+        other => return other,
+    };
+    EngineError::file("open", store)(io::Error::other(cause)).into()
 }
 
 fn restorer(factory: Factory) -> Restorer {

@@ -9,6 +9,7 @@ use std::{fmt, io};
 use machine::batch::Commands;
 use machine::ids::GroupId;
 use node::client::batching::{BatchClient, PendingReply};
+use node::config::methods::for_client;
 use node::network::addresses::place::Place;
 use node::{Discovery, Tls};
 
@@ -46,7 +47,8 @@ impl<A: App> Client<A> {
         let discovery = Discovery::new(cluster, &places, tls, CONNECT_TIMEOUT);
         Self::discovered(discovery.map_err(|error| {
             let causes = error.causes.iter();
-            let causes = Vec::from_iter(causes.map(|(place, cause)| format!("{place}: {cause}")));
+            let causes = causes.map(|(place, cause)| format!("{place}: {}", for_client(cause)));
+            let causes = Vec::from_iter(causes);
             io::Error::other(format!(
                 "cluster {cluster} was not found; {}",
                 causes.join("; ")

@@ -111,7 +111,8 @@ impl<A: App> Host<A> {
     /// # Errors
     /// Returns the error that ended the node, such as a panic in `App::apply`.
     pub fn wait(self) -> Result<(), EngineError> {
-        self.supervisor.wait()
+        let dir = self.folder().to_owned();
+        (self.supervisor.wait()).map_err(|error| without_flags(error, dir))
     }
 
     /// Hands over the node's leaderships, completes its backup, and then stops the node.
@@ -120,7 +121,8 @@ impl<A: App> Host<A> {
     /// Returns the error that had ended the node before, or [`EngineError::BackupIncomplete`] if the store still lacks
     /// acknowledged commands after five seconds.
     pub fn stop(self) -> Result<(), EngineError> {
-        self.supervisor.stop()
+        self.supervisor.stopper().stop();
+        self.wait()
     }
 }
 
@@ -239,6 +241,10 @@ fn start(
 
 /// Rewrites the error's message so that it names the builder's methods in place of command-line flags.
 fn without_flags(error: EngineError, dir: PathBuf) -> EngineError {
+    if let EngineError::BackupIncomplete { newest, cause } = error {
+        let cause = in_place_of_flags(&cause);
+        return EngineError::BackupIncomplete { newest, cause };
+    }
     let (action, path, message) = match &error {
         EngineError::File {
             action,
@@ -248,7 +254,7 @@ fn without_flags(error: EngineError, dir: PathBuf) -> EngineError {
         other => (START, dir, other.to_string()),
     };
     let rewritten = in_place_of_flags(&message);
-    match message.contains("--") && rewritten != message {
+    match rewritten != message {
         true => EngineError::file(action, path)(io::Error::other(rewritten)),
         false => error,
     }

@@ -237,6 +237,12 @@ fn errors_name_the_methods_of_the_builder_and_no_flags() {
         invalid.contains("`cold`: objects cannot be kept"),
         "{invalid}"
     );
+    let unread = quorate_app::Host::<Books>::verify("ftp://books", None);
+    let unread = unread.expect_err("a refusal").to_string();
+    assert!(
+        unread.starts_with("cannot open the object store: objects cannot be kept"),
+        "{unread}"
+    );
 
     let store = format!("file://{}/store", cluster.dir.path().display());
     drop(

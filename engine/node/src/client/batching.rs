@@ -32,6 +32,7 @@ pub use crate::client::batching::pending::{PendingReplies, PendingReply};
 use crate::client::batching::worker::Worker;
 use crate::client::discovery::Discovery;
 use crate::client::queue::{Handle, Queue, wake_of};
+use crate::config::methods::for_client;
 
 /// The reason why a call has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,7 +57,7 @@ pub enum CallError {
     #[error("the client was closed before the answer came")]
     Closed,
     /// The nodes refuse this client permanently, and have not executed the call.
-    #[error("{0}")]
+    #[error("{}", for_client(.0))]
     NotAdmitted(SessionError),
 }
 

@@ -1,5 +1,7 @@
 //! Rewrites messages for a program that embeds a node, and so has a builder in place of the flags of `quorate start`.
 
+use std::fmt::Display;
+
 /// Each flag that an error message may name, and the builder's method that an embedding program
 /// uses instead.
 const METHODS: [(&str, &str); 18] = [
@@ -29,6 +31,10 @@ const START: &str = "quorate start ";
 /// because the program `quorate` works on every cluster.
 #[must_use]
 pub fn in_place_of_flags(message: &str) -> String {
+    if !message.contains("--") {
+        return message.to_owned();
+    }
+    let message = message.replace("--tls DIR", "--tls");
     let parts = message.split('`').enumerate().map(|(at, part)| {
         match at % 2 == 0 || part.starts_with(START) {
             true => replaced(&part.replace(&format!("{START}--"), "--")),
@@ -36,6 +42,14 @@ pub fn in_place_of_flags(message: &str) -> String {
         }
     });
     parts.collect()
+}
+
+/// Acts as [`in_place_of_flags`] for an error of a client, which gets its certificates as an argument.
+#[must_use]
+pub fn for_client(error: &impl Display) -> String {
+    const ARGUMENT: &str = "the argument `tls`";
+    let message = error.to_string().replace("--tls DIR", ARGUMENT);
+    in_place_of_flags(&message.replace("--tls here", ARGUMENT))
 }
 
 fn replaced(text: &str) -> String {
@@ -56,8 +70,18 @@ fn flags_of_a_start_become_methods_and_other_commands_stay() {
         ("no --cold-previous, --join", "no `cold_previous`, --join"),
         ("quorate start --log-max", "`Options::log_bytes_max`"),
         ("`quorate start --accept-loss 3`", "`Losses::accepting` 3"),
+        ("give it --tls DIR", "give it `Security::with_tls`"),
+        ("a lone ` stays", "a lone ` stays"),
         ("see `quorate keys --cold`.", "see `quorate keys --cold`."),
     ] {
         assert_eq!(in_place_of_flags(message), expected);
     }
+}
+
+#[test]
+fn a_client_is_told_of_its_own_argument_and_of_the_nodes_method() {
+    assert_eq!(
+        for_client(&net::tls::fault::Fault::NotTls),
+        "the other end does not use TLS; start it with `Security::with_tls`, or omit the argument `tls`"
+    );
 }

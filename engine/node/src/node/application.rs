@@ -15,6 +15,7 @@ use shard::metrics::busiest::FindEvents;
 use crate::config::Layout;
 use crate::config::error::EngineError;
 use crate::config::gateway::GatewayOptions;
+use crate::config::methods::in_place_of_flags;
 use crate::network::access::{self, core_operations};
 use crate::network::addresses::lookup::Lookup;
 use crate::node::security::{GatewaySecurity, Security};
@@ -70,6 +71,14 @@ impl Application {
             _ => None,
         };
         (of_core.or_else(|| (self.operation_name)(operation))).or_else(of_backup)
+    }
+
+    /// Returns the function that adapts a log line to its reader. Only the built-in ledger is started with flags.
+    pub(crate) fn wording(&self) -> fn(&str) -> String {
+        if self.ledger.is_some() {
+            return str::to_owned;
+        }
+        in_place_of_flags
     }
 }
 

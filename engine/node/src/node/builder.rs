@@ -47,7 +47,7 @@ pub struct NodeBuilder {
     pub(crate) losses: Losses,
     /// The settings for TLS, encryption at rest and the node's region.
     pub security: Security,
-    pub(super) application: Application,
+    pub(crate) application: Application,
     /// The number of cores that the node is to use, or `None` to keep its present number.
     pub(super) cores: Option<u16>,
     pub(super) monitor: Option<Monitor>,
@@ -212,7 +212,8 @@ impl NodeBuilder {
         let all = self.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
-        let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
+        let (on_event, wording) = (monitor.map(Monitor::on_event), all.application.wording());
+        let writer = NoticeWriter::start_for(on_event, wording).map_err(failed)?;
         let (notices, splits) = (writer.notices(), NodeSplits::default());
         let (layout, newest_time) = (Folder::peek(dir, options.cluster)?, Arc::default());
         let archive_threads = archive_threads(layout.cores)?;

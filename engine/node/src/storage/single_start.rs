@@ -36,7 +36,8 @@ pub(crate) fn is_new(folder: &Folder) -> bool {
     !folder.archive_dir(0).exists()
 }
 
-/// Returns `losses` without the declarations that are used up, and updates the folder's records.
+/// Returns `losses` without the declarations that are used up, and updates the folder's records. `wording` adapts
+/// the warnings to their reader.
 ///
 /// # Errors
 /// Fails if a record cannot be read or changed.
@@ -44,6 +45,7 @@ pub(crate) fn unused(
     folder: &Folder,
     is_new: bool,
     mut losses: Losses,
+    wording: fn(&str) -> String,
 ) -> Result<Losses, EngineError> {
     let dir = folder.dir();
     match record_of(&losses.accepted) {
@@ -53,7 +55,7 @@ pub(crate) fn unused(
                 replace_file(dir, LOSS_ACCEPTED, &groups)?;
             }
             if read(dir, LOSS_ACCEPTED)?.is_some_and(|used| used == groups.as_bytes()) {
-                ignore("--accept-loss");
+                ignore(&wording("--accept-loss"));
                 losses.accepted = Accepted::Nothing;
             } else {
                 losses.acceptance_end = Some(recording(dir, groups, folder.layout().cores));
@@ -63,7 +65,7 @@ pub(crate) fn unused(
     if !losses.takes_over {
         forget(dir, TAKEN_OVER)?;
     } else if !may_take_over(dir, is_new)? {
-        ignore("--take-over");
+        ignore(&wording("--take-over"));
         losses.takes_over = false;
     }
     Ok(losses)
@@ -72,7 +74,7 @@ pub(crate) fn unused(
 fn ignore(flag: &str) {
     log::warn!(target: TARGET,
         "{flag} is ignored, because it may be left over from an earlier incident. If you mean it, start the node once \
-        without the flag, and then with it"
+        without it, and then with it"
     );
 }
 
@@ -94,7 +96,7 @@ fn recording(dir: &Path, groups: String, cores: u16) -> AcceptanceEnd {
         if cores_left.fetch_sub(1, Ordering::AcqRel) == 1
             && let Err(error) = replace_file(&dir, LOSS_ACCEPTED, &groups)
         {
-            log::warn!(target: TARGET, "{error}, so --accept-loss would act again at the next start");
+            log::warn!(target: TARGET, "{error}, so the loss would be accepted again at the next start");
         }
     }))
 }

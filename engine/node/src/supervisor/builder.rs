@@ -230,7 +230,8 @@ impl SupervisorBuilder {
         }
         self.node = self.node.with_cold_keys()?.with_changed_cores()?;
         let folder = self.open_folder()?;
-        self.node.losses = single_start::unused(&folder, is_new, self.node.losses.clone())?;
+        let (losses, wording) = (self.node.losses.clone(), self.node.application.wording());
+        self.node.losses = single_start::unused(&folder, is_new, losses, wording)?;
         let mut workload = prepare(&folder, &self.node.options);
         drop(folder);
         loop {

@@ -133,28 +133,21 @@ pub(crate) struct NoticeWriter {
 }
 
 impl NoticeWriter {
-    /// Starts the writer thread, which passes lines to the `log` crate.
+    /// Starts the writer thread, which passes lines to `on_event` if it is given, and to the
+    /// `log` crate otherwise. The text of each line first goes through `wording`.
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
-    fn start() -> io::Result<Self> {
-        Self::start_with(|line| {
-            let level = match line.severity {
-                Severity::Info => log::Level::Info,
-                Severity::Warning => log::Level::Warn,
-                Severity::Error => log::Level::Error,
-            };
-            log::log!(target: TARGET, level, "{}", line.text);
+    pub(crate) fn start_for(
+        on_event: Option<fn(Event)>,
+        wording: fn(&str) -> String,
+    ) -> io::Result<Self> {
+        let write = on_event.unwrap_or(write_to_log);
+        Self::start_with(move |line: &Event| {
+            let mut line = line.clone();
+            line.text = wording(&line.text);
+            write(line);
         })
-    }
-
-    /// Starts the writer thread, which passes lines to `on_event` if it is given, and to the
-    /// `log` crate otherwise.
-    pub(crate) fn start_for(on_event: Option<fn(Event)>) -> io::Result<Self> {
-        match on_event {
-            Some(on_event) => Self::start_with(move |line| on_event(line.clone())),
-            None => Self::start(),
-        }
     }
 
     fn start_with(write: impl FnMut(&Event) + Send + 'static) -> io::Result<Self> {
@@ -202,6 +195,15 @@ impl Drop for NoticeWriter {
             let _ = thread.join();
         }
     }
+}
+
+fn write_to_log(line: Event) {
+    let level = match line.severity {
+        Severity::Info => log::Level::Info,
+        Severity::Warning => log::Level::Warn,
+        Severity::Error => log::Level::Error,
+    };
+    log::log!(target: TARGET, level, "{}", line.text);
 }
 
 struct EventWriter<W> {
@@ -290,6 +292,20 @@ mod tests {
         );
         // Reporting after the end has no effect.
         notices.core(1, Notice::LogFull);
+    }
+
+    #[test]
+    fn the_lines_of_an_application_name_methods_and_no_flags() {
+        static TEXT: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+        fn keep(line: Event) {
+            TEXT.get_or_init(|| line.text);
+        }
+        let wording = crate::Application::default().wording();
+        let writer = NoticeWriter::start_for(Some(keep), wording).expect("a thread");
+        writer.notices().core(0, Notice::LogFull);
+        drop(writer);
+        let text = TEXT.get().expect("the line was written");
+        assert!(text.ends_with("raise `Options::log_bytes_max`"), "{text}");
     }
 
     #[test]
