@@ -1,6 +1,6 @@
 //! A ledger of another design: entries with several legs, accounts by name, and a journal.
 
-use quorate_app::{App, Context, Host, Layout, Map, Order, Stored, Unavailable, View};
+use quorate_app::{App, Context, Host, Layout, Map, Name, Order, Stored, Unavailable, View};
 use rkyv::{Archive, Archived, Deserialize, Serialize};
 
 /// Each leg adds an amount to an account.
@@ -18,7 +18,7 @@ pub(crate) enum Reply {
 
 #[derive(Archive, Serialize, Deserialize, Default, Hash)]
 pub(crate) struct Books {
-    balances: Map<String, i128>,
+    balances: Map<Name, i128>,
 }
 
 impl Books {
@@ -27,7 +27,7 @@ impl Books {
             *balance += amount;
             return *balance;
         }
-        self.balances.insert(account.to_owned(), amount);
+        self.balances.insert(account.into(), amount);
         amount
     }
 }
@@ -53,7 +53,7 @@ impl App for Books {
         let mut is_covered = true;
         for leg in entry.legs.iter() {
             let balance = self.add(&leg.0, leg.1.to_native().into());
-            is_covered &= balance >= 0 || leg.0.starts_with("bank/");
+            is_covered &= leg.0.starts_with("bank/") || balance >= 0;
         }
         let accounts = entry.legs.iter().map(|leg| &leg.0);
         let refusal = match is_covered.then(|| at.append_command(accounts)) {

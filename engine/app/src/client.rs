@@ -93,7 +93,8 @@ impl<A: App> Client<A> {
         commands: impl IntoIterator<Item: Borrow<A::Command>>,
     ) -> Pending<Vec<Result<A::Reply, Error>>> {
         let mut by_group = BTreeMap::<u64, (Commands, Vec<usize>)>::new();
-        let (mut payload, mut results) = (Vec::new(), Vec::<Result<A::Reply, Error>>::new());
+        let (commands, mut payload) = (commands.into_iter(), Vec::with_capacity(REQUEST_BYTES));
+        let mut results = Vec::<Result<A::Reply, Error>>::with_capacity(commands.size_hint().0);
         for command in commands {
             let route = self.router.command::<A>(command.borrow(), &mut payload);
             if let Ok((group, operation)) = route {

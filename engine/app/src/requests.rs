@@ -57,6 +57,7 @@ impl Router {
         Ok((group, operation))
     }
 
+    #[inline]
     fn group_of(&self, key: Option<Key<'_>>) -> Result<GroupId, Error> {
         match (key.map(|key| key.group_among(self.groups)), self.chosen) {
             (Some(owner), Some(chosen)) if owner != chosen => Err(Error::WrongGroup),

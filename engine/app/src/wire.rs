@@ -64,6 +64,7 @@ pub(crate) struct Tag {
 impl Tag {
     pub(crate) const BYTES: usize = 8;
 
+    #[inline]
     pub(crate) fn to_bytes(self) -> [u8; Self::BYTES] {
         ((u64::from(self.shape) << 32) | u64::from(self.version)).to_le_bytes()
     }
@@ -126,6 +127,7 @@ impl Outcome {
     }
 
     /// Returns a reply's archive and its outcome.
+    #[inline]
     pub(crate) fn split(reply: &[u8]) -> Option<(&[u8], Self)> {
         let (outcome, archive) = reply.split_last()?;
         Some((archive, *Self::ALL.get(usize::from(*outcome))?))

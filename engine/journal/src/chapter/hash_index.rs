@@ -253,11 +253,16 @@ impl<'a> HashIndex<'a> {
 
 /// Builds a complete index in one call. Each input is a hash [`joined`] with a row position, and the positions ascend.
 pub(crate) fn write_all(shape: Shape, entries: &[u64]) -> Vec<u8> {
-    let mut slices = vec![Vec::new(); shape.slices()];
+    // Hashes spread evenly, so with an eighth to spare most slices never grow.
+    let share = entries.len() / shape.slices();
+    let slices = (0..shape.slices()).map(|_| Vec::with_capacity(share + share / 8));
+    let mut slices: Vec<Vec<u64>> = slices.collect();
     for entry in entries {
         slices[shape.slice_of((entry >> u32::BITS) as u32)].push(*entry);
     }
-    let (mut out, mut starts) = (Vec::new(), vec![0_u64]);
+    let numbers = entries.len() + shape.groups() + shape.slices();
+    let bytes = numbers * size_of::<u32>() + (shape.slices() + 1) * size_of::<u64>();
+    let (mut out, mut starts) = (Vec::with_capacity(bytes), vec![0_u64]);
     let mut writing = crate::chapter::index_slice::IndexSlice::default();
     for (slice, entries) in slices.iter().enumerate() {
         writing.gather(shape, slice, entries, &[]);

@@ -74,6 +74,7 @@ impl Replies {
     ///
     /// # Panics
     /// If there was no command with this index.
+    #[inline]
     pub fn get(&self, index: usize) -> Result<&[u8], CallError> {
         let (body, range) = self.places[index].clone()?;
         Ok(&self.bodies[body][range])
