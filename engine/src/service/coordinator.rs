@@ -209,7 +209,9 @@ impl Coordinator {
     /// milliseconds.
     #[must_use]
     pub(crate) fn with_stale_reads(mut self, bound_ms: Option<u32>) -> Self {
-        self.stale_reads.bound_ms = bound_ms;
+        let Routing { layout, own, .. } = &self.sub_requests.routing;
+        let node = &layout.nodes[own.expect("only a gateway has stale reads")];
+        self.stale_reads = StaleReads::new(bound_ms, node.id);
         self
     }
 
@@ -331,7 +333,6 @@ impl Coordinator {
         reads.probe(sub_requests, now);
         self.read_leases
             .renew(&self.requests, reads, sub_requests, now);
-        self.stale_reads.sweep(&self.requests, now);
     }
 
     /// Handles a lost connection to a core by scheduling its unanswered sub-requests for a retry.
@@ -448,17 +449,17 @@ impl Coordinator {
         let older = Older::of(release, request.operation);
         let operation = older.map_or(request.operation, |older| older.present);
         let registers = operation == REGISTER;
-        let may_be_stale = !registers && self.stale_reads.may_be_stale(client, operation);
+        let request = Request {
+            operation,
+            ..request
+        };
+        let may_be_stale = self.stale_reads.may_be_stale(&request);
         if has_session
             && !may_be_stale
             && sessions.is_the_leaders(&envelope, &request, routing, now)
         {
             return self.counters.left_to_leader.add(1);
         }
-        let request = Request {
-            operation,
-            ..request
-        };
         let body = older.iter().fold(body, |body, older| older.request(body));
         if let Some(reason) = objection(&envelope, &request, &body, routing.directory.groups()) {
             return self.evict(connection, client, release, reason, out);

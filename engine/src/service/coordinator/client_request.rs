@@ -62,6 +62,8 @@ pub(super) struct ClientRequest {
     pub(super) caller: Option<Caller>,
     /// True while the request is a read that the local node may answer with bounded staleness.
     pub(super) may_be_stale: bool,
+    /// True while the request is a read whose rows have all come from the local node's replicas.
+    pub(super) is_local: bool,
     pub(super) request: Request,
     pub(super) body: Bytes,
     /// The ids of the current phase's sub-requests.
@@ -108,6 +110,7 @@ impl ClientRequest {
             opened_by: connection,
             caller: None,
             may_be_stale: false,
+            is_local: false,
             request,
             body,
             sub_requests: Vec::new(),
@@ -134,6 +137,7 @@ impl ClientRequest {
         Self {
             caller,
             may_be_stale,
+            is_local: may_be_stale,
             ..self
         }
     }

@@ -63,7 +63,12 @@ impl Coordinator {
             RequestStep::Reply(body) => {
                 let Some(ended) = self.close(id) else { return };
                 self.counters.replied(|| ended.timed(now));
-                out.push(self.replies.reply(&ended, body, &self.sub_requests.routing));
+                let mark = match ended.is_local {
+                    true => self.stale_reads.answered(&ended.request, now),
+                    false => 0,
+                };
+                let routing = &self.sub_requests.routing;
+                out.push(self.replies.reply(&ended, body, mark, routing));
             }
             RequestStep::Evict(reason) => {
                 let Some(ended) = self.close(id) else { return };
@@ -94,13 +99,13 @@ impl Coordinator {
         // A query must see every write up to the timestamp that the groups have declared final
         // (closed), so it cannot use a stale replica.
         request.may_be_stale &= !matches!(phase, Phase::Close(_));
-        let may_be_stale = request.may_be_stale && sub_requests.routing.own.is_some();
-        let target = match (&phase, self.stale_reads.bound_ms) {
-            (Phase::ReadLease, _) => Target::ReadLeases,
-            (Phase::Session | Phase::Read(_) | Phase::Cut(_) | Phase::Directory(_), Some(ms))
-                if may_be_stale =>
-            {
-                Target::Stale(ms)
+        let target = match &phase {
+            Phase::ReadLease => Target::ReadLeases,
+            Phase::Session | Phase::Directory(_) if request.may_be_stale => {
+                Target::Stale(self.stale_reads.bound_ms_max())
+            }
+            Phase::Read(_) | Phase::Cut(_) if request.may_be_stale => {
+                Target::Stale(self.stale_reads.bound_ms(&request.request, now))
             }
             _ => Target::Leader,
         };
@@ -168,6 +173,8 @@ impl Coordinator {
         if matches!(request.phase, Phase::Session) {
             routing.note_unique_ids(&body);
         }
+        request.is_local &= matches!(request.phase, Phase::Session | Phase::Directory(_))
+            || (matches!(ended.target, Target::Stale(_)) && ended.tries == 1);
         let is_only_copy = routing.own.is_none() && ended.tries == ended.refusals + 1;
         match request.judge(part, head, body, &mut self.sessions.affinities) {
             Ok(answer) => self.keep_answer(id, part, answer, now, out),

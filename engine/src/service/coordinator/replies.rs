@@ -22,14 +22,21 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    pub(super) fn reply(&self, to: &ClientRequest, body: Bytes, routing: &Routing) -> Effect {
+    /// Returns the effect that replies to a request. `mark` is that of a [stale read](super::stale_reads), or 0.
+    pub(super) fn reply(
+        &self,
+        to: &ClientRequest,
+        body: Bytes,
+        mark: u32,
+        routing: &Routing,
+    ) -> Effect {
         let (operation, body) = match to.older {
             Some(older) => (older.number, older.reply(&body)),
             None => (to.request.operation, body),
         };
         let reply = Reply {
             request_checksum: to.request.checksum,
-            context: rerouting::naming(routing.directory.version()),
+            context: rerouting::context(routing.directory.version(), mark),
             client: to.request.client,
             commit: to.index.max(1),
             timestamp: match to.time {

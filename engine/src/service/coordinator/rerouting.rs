@@ -32,9 +32,14 @@ const PAUSE_NS_MAX: u64 = 100_000_000;
 
 /// Encodes a directory version as a reply's `context` or a request's `parent`. The lowest 32 bits stay free.
 pub(crate) const fn naming(version: u32) -> u128 {
-    match version {
-        0 => 0,
-        _ => VERSIONED | (version as u128) << 32,
+    context(version, 0)
+}
+
+/// Encodes a directory version and the mark of a [stale read](super::stale_reads) as a reply's `context`.
+pub(super) const fn context(version: u32, mark: u32) -> u128 {
+    match (version, mark) {
+        (0, 0) => 0,
+        _ => VERSIONED | (version as u128) << 32 | mark as u128,
     }
 }
 
