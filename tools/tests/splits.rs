@@ -167,6 +167,28 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
 }
 
 #[test]
+fn a_reader_cannot_resume_an_assigned_ledger_at_a_number_of_its_former_group() {
+    let cluster = Cluster::of(1).groups(2).started();
+    let (shell, ledger) = (cluster.remote(), client_of(&cluster));
+    let pay = |id: u128, number| {
+        let accounts = [id, id + 1].map(|id| Account::new(id, number, 1));
+        results_of(ledger.create_accounts(&accounts));
+        let transfer = Transfer::new(id, number, 1).between(id, id + 1);
+        assert!(results_of(ledger.create_transfers(&[transfer.with_amount(1)]))[0].is_created());
+    };
+    pay(10, 2);
+    let mut lines = Vec::new();
+    read_on(&shell, "--ledger 4", &mut lines);
+    let cursor = lines.last().expect("a change")["cursor"].as_str();
+    shell.text("cluster assign --ledgers 4 --group 1");
+    pay(20, 4);
+    shell.refused("changes --ledger 4 --first 1", &["was assigned"]);
+    let resumed = format!("changes --ledger 4 --after {}", cursor.expect("text"));
+    shell.refused(&resumed, &["E3014"]);
+    assert!(!shell.text("changes --ledger 4 --first 0").is_empty());
+}
+
+#[test]
 fn a_chain_stays_whole_in_the_changes_after_its_ledgers_have_moved() {
     let cluster = Cluster::of(1).groups(2).started();
     let (shell, ledger) = (cluster.remote(), client_of(&cluster));

@@ -186,6 +186,7 @@ fn print_group(
         group: GroupId(0),
         version: None,
         was_assigned: false,
+        was_ever_assigned: false,
         split_at: None,
         arguments,
     };
@@ -198,6 +199,9 @@ fn print_group(
         if std::mem::take(&mut feed.was_assigned) {
             (next, cursor) = (0, None);
             continue;
+        }
+        if feed.was_ever_assigned && cursor.is_none() && next > 0 {
+            return Err(ambiguous_number(next));
         }
         if let Some(split_at) = feed.split_at {
             if cursor.is_some() || next == 0 {
@@ -256,6 +260,15 @@ fn check_number(first: u64, previous: Option<&Change>, split_at: u64) -> Result<
     Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--first"))
 }
 
+/// Returns the error for a reader of an assigned ledger that begins at a number. If the number is from the ledger's
+/// former group, the reader would skip changes.
+fn ambiguous_number(first: u64) -> Failure {
+    let cause = format!(
+        "the ledger was assigned to another group, and both groups may have a change {first}; continue with --after and the last line's cursor, or begin again with --first 0"
+    );
+    Failure::new(&usage::VALUES_CONTRADICT, cause, "--first")
+}
+
 /// A reader of the changes of one group.
 struct Feed<'a> {
     client: Client,
@@ -265,6 +278,8 @@ struct Feed<'a> {
     version: Option<u32>,
     /// True if the ledger was reassigned to a group that numbers its changes independently.
     was_assigned: bool,
+    /// True if that has happened at any time, even before this reader began.
+    was_ever_assigned: bool,
     /// The time at which group 0 was first split, if the reader has named no ledger.
     split_at: Option<u64>,
     arguments: &'a Arguments,
@@ -312,11 +327,12 @@ impl Feed<'_> {
         let (ledger, group, known) = (self.arguments.ledger, &mut self.group, &mut self.version);
         self.client.with_directory(|client, directory| {
             *group = GroupId(directory.group_of(ledger.unwrap_or(0)));
-            let unseen =
-                known.and_then(|version| directory.reassignments().get(version as usize..));
-            self.was_assigned |= (unseen.unwrap_or_default().iter()).any(|one| {
+            let assigned_at = directory.reassignments().iter().rposition(|one| {
                 !one.is_split && ledger.is_some_and(|own| one.ledgers.binary_search(&own).is_ok())
             });
+            let is_unseen = |at: usize| known.is_some_and(|version| at >= version as usize);
+            self.was_assigned |= assigned_at.is_some_and(is_unseen);
+            self.was_ever_assigned = assigned_at.is_some();
             let (groups, version) = (directory.groups(), directory.version_of(group.0));
             let is_new = match (known.replace(version), ledger) {
                 (Some(known), Some(_)) => known != version,
