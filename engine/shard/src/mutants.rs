@@ -117,6 +117,8 @@ pub enum Mutant {
     FilesLeftBehind,
     /// The scrub counts a damaged chapter file, and leaves it as it is.
     ChapterUnrepaired,
+    /// A replica takes no sample of its digest after a receipt.
+    ReceiptsNotSampled,
 }
 
 foundation::mutant_switch!(pub(crate));

@@ -45,6 +45,8 @@ mod fuzz;
 mod gap_repair;
 #[path = "main/histories.rs"]
 mod histories;
+#[path = "main/idle.rs"]
+mod idle;
 #[path = "main/isolation.rs"]
 mod isolation;
 #[path = "main/laggards.rs"]

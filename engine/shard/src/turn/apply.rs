@@ -146,7 +146,8 @@ pub(crate) fn apply_entries(
 
 /// Returns whether the replica samples its digest after it has applied this entry.
 fn is_sample_due(digests: &mut Digests, entry: &Entry, index: Index) -> bool {
-    let is_receipt = entry.head.kind() == EntryKind::Receipt;
+    let is_receipt =
+        entry.head.kind() == EntryKind::Receipt && !is_planted(Mutant::ReceiptsNotSampled);
     digests.applies(entry.head.time.get()) || is_receipt && digests.is_due_after_receipt(index)
 }
 
