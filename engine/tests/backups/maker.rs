@@ -331,6 +331,37 @@ fn idle_groups_cost_a_read_or_two_and_an_idle_cluster_a_moment_a_minute() {
 }
 
 #[test]
+fn an_idle_cluster_gets_an_entry_a_minute_and_at_most_one_a_period_while_it_lacks_a_snapshot() {
+    let growth = |cluster: &mut Cluster| {
+        let lengths = |cluster: &Cluster| [0, 1].map(|at| cluster.groups[at].borrow().log.len());
+        let before = lengths(cluster);
+        cluster.pass(120, &[]);
+        [0, 1].map(|at| lengths(cluster)[at] - before[at])
+    };
+    let mut cluster = Cluster::new(2);
+    cluster.settings.thin_every = 20 * SECOND;
+    cluster.write(1, 0);
+    cluster.start_maker();
+    cluster.pass(11, &[]);
+    assert!(matches!(growth(&mut cluster), [1..=2, 0]));
+
+    cluster.groups[1].borrow_mut().holds_snapshots = true;
+    let prefix = cold::name::segments_of(1);
+    let names = Vec::from_iter(cluster.memory().objects().map(|(name, _)| name.to_owned()));
+    let segment = names.iter().find(|name| name.starts_with(&prefix));
+    cluster.memory().lose(segment.unwrap());
+    cluster.pass(90, &[]);
+    let (newest, stalled) = (cluster.report().newest, growth(&mut cluster));
+    assert_eq!(cluster.report().newest, newest, "the backup stands still");
+    assert!(matches!(stalled, [1..=61, 0]), "{stalled:?}");
+
+    cluster.groups[1].borrow_mut().holds_snapshots = false;
+    cluster.pass(30, &[]);
+    assert!(cluster.report().newest > newest);
+    assert!(matches!(growth(&mut cluster), [1..=2, 0]));
+}
+
+#[test]
 fn a_mark_of_somebody_else_gets_a_moment_with_every_change_at_once() {
     let mut cluster = Cluster::new(3);
     cluster.settings.every = 3_600 * SECOND;
