@@ -341,7 +341,7 @@ fn cover(raft: &Raft, was: Seen, is: Seen, now: u64, coverage: &mut Coverage) {
         .term_at(Index(is.commit))
         .map_or(is.term, |term| term.0);
     sometimes!(coverage, is.commit > was.commit && committed < is.term => OldTerm, now);
-    sometimes!(coverage, is.configuration != was.configuration => Reconfigured, now);
+    sometimes!(coverage, is.generation > was.generation => Reconfigured, now);
     sometimes!(coverage, raft.membership().is_joint() => Joint, now);
 }
 

@@ -23,8 +23,10 @@ pub(crate) struct Seen {
     pub(crate) held: u64,
     /// True if the term and the vote are durable.
     pub(crate) keeps_vote: bool,
-    /// The log index of the current configuration.
+    /// The log index of the current configuration. It also rises when the log is truncated beyond that entry.
     pub(crate) configuration: u64,
+    /// The generation of the current configuration, which only a change of the configuration raises.
+    pub(crate) generation: u64,
     pub(crate) is_vacant: bool,
 }
 
@@ -41,6 +43,7 @@ impl Seen {
             durable: raft.durable().0,
             held: replica.durable.0,
             configuration: raft.membership_index().0,
+            generation: raft.membership().generation(),
             keeps_vote: raft.keeps_term_and_vote(),
             is_vacant: replica.is_vacant(),
         }
