@@ -208,7 +208,13 @@ impl Chapter {
     /// Returns whether the id lies between the chapter's smallest and largest id.
     #[inline]
     pub(crate) fn spans(&self, id: u128) -> bool {
-        id >= self.footer().id_min.get() && id <= self.footer().id_max.get()
+        self.overlaps(id, id)
+    }
+
+    /// Returns whether the chapter's range of ids overlaps the range from `least` to `most`.
+    #[inline]
+    pub(crate) fn overlaps(&self, least: u128, most: u128) -> bool {
+        most >= self.footer().id_min.get() && least <= self.footer().id_max.get()
     }
 
     /// Returns the number of the row with this id. `id_of` reads the id of any row, to resolve hash

@@ -19,6 +19,12 @@ const EVENTS_MIN: usize = 32;
 /// The number of keys whose index groups are prefetched together.
 const TOGETHER: usize = 64;
 
+#[cfg(test)]
+thread_local! {
+    /// The number of times that this thread's filters have looked for an id in a chapter's index.
+    pub(crate) static PROBES: core::cell::Cell<usize> = const { core::cell::Cell::new(0) };
+}
+
 /// The filter's result for one event: its id is certainly in no chapter, or it may be in one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sifted {
@@ -84,7 +90,9 @@ impl Sieve {
     ) {
         let mut keys = [(Key::default(), 0_u32); EVENTS_MAX];
         let keys = &mut keys[..ids.len()];
+        let (mut least, mut most) = (u128::MAX, 0);
         for ((id, position), key) in ids.zip(0..).zip(&mut *keys) {
+            (least, most) = (least.min(id), most.max(id));
             *key = (Key::new(Field::Id, id), position);
             if chapters.rising_around(id, end).next().is_none() {
                 self.0[position as usize / 64] |= 1 << (position % 64);
@@ -92,7 +100,11 @@ impl Sieve {
         }
         keys.sort_unstable_by_key(|(key, _)| key.hash());
         for part in keys.chunk_by(|one, next| chapters.part_of(one.0) == chapters.part_of(next.0)) {
-            for chapter in chapters.indexing(part[0].0, end) {
+            // One random id brings all later increasing ids here, but they lie above the range of most chapters.
+            let indexing = chapters.indexing(part[0].0, end);
+            for chapter in indexing.filter(|chapter| chapter.overlaps(least, most)) {
+                #[cfg(test)]
+                PROBES.set(PROBES.get() + part.len());
                 let index = chapter.ids();
                 for keys in part.chunks(TOGETHER) {
                     keys.iter().for_each(|(key, _)| index.prefetch_group(*key));

@@ -33,3 +33,10 @@ impl TransferRows for Ledger {
         (row.kind() == RowKind::Transfer).then(|| row.fields().ledger.get())
     }
 }
+
+#[cfg(test)]
+impl Ledger {
+    pub(crate) const fn books(&self) -> &crate::tables::books::Books {
+        &self.books
+    }
+}

@@ -105,15 +105,20 @@ impl IdRun {
         }
     }
 
-    /// Returns whether the run's range of ids overlaps the range from `least` to `most`.
+    /// Returns false if the ids from `least` to `most` lie outside the run's range, or inside the gap at its cursor.
+    ///
+    /// The gap matters if the run has accepted a random id, because its range then covers all later increasing ids.
     #[inline(always)]
-    fn overlaps(&self, least: u128, most: u128) -> bool {
-        (self.rows.len() > 0) & (most >= self.first) & (least <= self.last)
+    fn may_have(&self, least: u128, most: u128) -> bool {
+        (self.rows.len() > 0) & (most >= self.first) & (least <= self.last) && {
+            let gap = self.gap.get();
+            least <= gap.after || most >= gap.before
+        }
     }
 
     #[inline]
     fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
-        if !self.overlaps(id, id) {
+        if !self.may_have(id, id) {
             return None;
         }
         self.find_near(id, &id_of)
@@ -276,7 +281,7 @@ impl IdRuns {
     /// Returns false if no run has an id from `least` to `most`. It reads no row.
     #[inline(always)]
     pub(crate) fn may_have(&self, least: u128, most: u128) -> bool {
-        !self.is_idle && self.runs.iter().any(|run| run.overlaps(least, most))
+        !self.is_idle && self.runs.iter().any(|run| run.may_have(least, most))
     }
 
     #[inline]

@@ -212,3 +212,6 @@ impl Window {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
