@@ -1,6 +1,8 @@
 //! The messages that tell an operator that every copy of some old rows is gone, and by which the operator accepts the
 //! loss.
 
+use core::ops::RangeInclusive;
+
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -40,9 +42,9 @@ pub struct LostRows {
     pub timestamp_first: U64,
     /// The timestamp of the last lost row.
     pub timestamp_last: U64,
-    /// No lost row has a lower id.
+    /// The lower bound of the ids; see [`Self::ids`].
     pub id_min: U128,
-    /// No lost row has a higher id.
+    /// The upper bound of the ids.
     pub id_max: U128,
     /// If whole index volumes are lost, these are the footer checksums of the chapter before the gap
     /// and of the last chapter in it. They keep the chapters' hash chain verifiable. Otherwise they
@@ -52,6 +54,26 @@ pub struct LostRows {
     /// to build the next volume.
     pub(crate) reach: [U128; 2],
     pub(crate) seed: U64,
+}
+
+impl LostRows {
+    /// Returns whether the index volumes of these chapters are lost too.
+    #[must_use]
+    pub const fn is_gap(&self) -> bool {
+        self.seals[1].get() != 0
+    }
+
+    /// Returns a range that contains the id of every lost row. For a gap it contains only the increasing ids, and may
+    /// be empty, because a range around the other ids would contain new ids too.
+    #[must_use]
+    pub fn ids(&self) -> RangeInclusive<u128> {
+        // The bounds of a gap that version 0.1.3 has recorded include its random ids.
+        let reach = match self.is_gap() {
+            true => self.reach[1].get(),
+            false => u128::MAX,
+        };
+        self.id_min.get()..=self.id_max.get().min(reach)
+    }
 }
 
 /// The header of the reply to `get_lost_rows` (236). It is followed by the accepted [`LostRows`], and then by the

@@ -196,7 +196,10 @@ impl Aged {
             "operation {}",
             entry.operation
         );
-        self.last_reply = own.0;
+        // The leader's own entries have no reply.
+        if !own.0.is_empty() {
+            self.last_reply = own.0;
+        }
     }
 
     fn carry_out(&mut self, file: u64, request: FileOrder) -> FileAnswer {

@@ -590,7 +590,10 @@ fn ledger_and_model_agree_in_every_status_and_balance() {
             status.name()
         );
     }
-    for status in CreateTransferStatus::ALL {
+    // The reference ledger loses no rows.
+    let is_possible =
+        |status: &&CreateTransferStatus| **status != CreateTransferStatus::OutcomeLost;
+    for status in CreateTransferStatus::ALL.iter().filter(is_possible) {
         let met = seen.contains(&(operation::CREATE_TRANSFERS, status.number()));
         assert!(met, "no transfer was ever answered {}", status.name());
     }

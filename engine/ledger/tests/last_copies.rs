@@ -4,16 +4,17 @@
 use std::ops::Range;
 
 use ledger::change::{Change, ChangesFilter};
+use ledger::credit_limit::CreditLimit;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{
     ACCEPT_LOSS, CREATE_TRANSFERS, GET_BALANCES_AT, GET_CHANGES, GET_LOST_ROWS, LOOKUP_TRANSFERS,
-    QUERY_TRANSFERS,
+    QUERY_TRANSFERS, SET_CREDIT_LIMITS,
 };
 use ledger::lost_rows::{LossReport, LostRows};
 use ledger::period::{BalanceAt, Moment};
-use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::status::{CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::Transfer;
-use machine::levels::ORIGINS_LEVEL;
+use machine::levels::{LEVEL_MAX, ORIGINS_LEVEL};
 use machine::old_history::INDEX_FILES;
 use machine::state_machine::{Refusal, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
@@ -488,8 +489,9 @@ fn after_the_loss_of_the_whole_store_a_new_one_gets_everything_that_remains() {
             panic!("{records:?}")
         };
         assert_eq!((record.first.get(), record.end.get() * CHAPTER), (0, end));
-        let is_reported = |row| (record.id_min..=record.id_max).contains(&payment(&life, row).id);
-        assert!((0..end).all(is_reported) && life.aged.store.range(..INDEX_FILES).count() == 0);
+        let is_reported = |row| record.ids().contains(&payment(&life, row).id.get());
+        assert!((0..end).all(|row| is_reported(row) == (ids(1) == 1)));
+        assert_eq!(life.aged.store.range(..INDEX_FILES).count(), 0);
 
         accept(&mut life, &records);
         assert!(disk.keys().all(|file| life.aged.disk.contains_key(file)));
@@ -525,8 +527,105 @@ fn after_the_loss_of_the_whole_store_a_new_one_gets_everything_that_remains() {
     }
 }
 
+/// Returns the statuses of the transfers of these rows, which are sent in one request.
+fn statuses_of(life: &mut Life, rows: Range<u64>) -> Vec<CreateTransferStatus> {
+    let payments = Vec::from_iter(rows.map(|row| payment(life, row)));
+    life.send(payments.as_bytes())
+        .expect("an accepted loss holds up no write");
+    // The snapshot may fall between the prefetched ids and the request.
+    life.aged.restart();
+    life.aged.settle();
+    let results = <[CreateResult]>::ref_from_bytes(&life.aged.last_reply).expect("results");
+    Vec::from_iter(results.iter().filter_map(CreateResult::transfer_status))
+}
+
+/// Accepts the loss of what the store lacks, and then raises the level.
+fn accept_and_upgrade(life: &mut Life) {
+    life.aged.restart();
+    let records = found(life);
+    accept(life, &records);
+    life.aged.level = LEVEL_MAX;
+    let rows = life.aged.report().rows;
+    pay(life, rows..rows + 1);
+}
+
+const fn rising_with_strays(nth: u128) -> u128 {
+    match nth % 11 {
+        0 => scattered(nth),
+        _ => 1 << 120 | nth,
+    }
+}
+
 #[test]
-fn a_pending_transfer_whose_end_is_lost_cannot_end_again() {
+fn no_transfer_of_a_lost_chapter_is_paid_again_and_new_ids_work() {
+    use CreateTransferStatus::{Created, Exists, OutcomeLost};
+    for ids in [rising, scattered, rising_with_strays] {
+        let mut life = with_volumes(ids, 20, Some(0));
+        life.aged.store.remove(&11);
+        accept_and_upgrade(&mut life);
+        let expected = [Exists, OutcomeLost, Exists].map(|status| [status; CHAPTER as usize]);
+        for _ in 0..8 {
+            let statuses = statuses_of(&mut life, 10 * CHAPTER..13 * CHAPTER);
+            assert_eq!(statuses, expected.concat());
+        }
+        let statuses = statuses_of(&mut life, 21 * VOLUME..21 * VOLUME + 500);
+        assert_eq!(statuses, [Created; 500]);
+
+        let mut limit = CreditLimit::new_zeroed();
+        limit.id = payment(&life, 11 * CHAPTER).id;
+        (limit.account_id, limit.ledger) = (1.into(), 1.into());
+        life.aged
+            .propose(life.time, SET_CREDIT_LIMITS, limit.as_bytes())
+            .expect("an accepted loss holds up no write");
+        life.aged.settle();
+        let result = CreateResult::read_from_bytes(&life.aged.last_reply).expect("one result");
+        let taken = Some(CreditLimitStatus::IdAlreadyTaken);
+        assert_eq!(result.credit_limit_status(), taken);
+    }
+}
+
+#[test]
+fn no_rising_id_is_paid_again_after_the_loss_of_the_whole_store_and_new_ids_work() {
+    use CreateTransferStatus::{Created, OutcomeLost};
+    for ids in [rising, scattered, rising_with_strays] {
+        let mut life = with_volumes(ids, 21, Some(0));
+        let end = life.aged.report().rows_elsewhere;
+        life.aged.store.clear();
+        accept_and_upgrade(&mut life);
+        let statuses = statuses_of(&mut life, 22 * VOLUME..22 * VOLUME + 500);
+        assert_eq!(statuses, [Created; 500]);
+        for (row, status) in (0..).zip(statuses_of(&mut life, 0..end)) {
+            let is_rising = ids(row + 1) != scattered(row + 1);
+            assert!(status == OutcomeLost || !is_rising, "row {row}: {status}");
+        }
+        // This id lies above the small rising ids, and below the large ones.
+        let between = transfer("transfer 1000000 1->2 1");
+        assert_eq!(status_of(&mut life, between), Created as u32);
+    }
+}
+
+#[test]
+fn a_post_claims_no_outcome_if_the_pending_transfer_or_its_end_is_lost() {
+    for chapter in [0, 1] {
+        let mut life = with_volumes(rising, 0, Some(0));
+        life.send(transfer("transfer 1000000 1->2 9 pending").as_bytes())
+            .unwrap();
+        pay(&mut life, 1..CHAPTER);
+        life.send(transfer("transfer 1000001 1->2 9 void pending_id=1000000").as_bytes())
+            .unwrap();
+        pay(&mut life, CHAPTER + 1..8 * VOLUME);
+        life.aged.store.remove(&chapter);
+        accept_and_upgrade(&mut life);
+        let post = transfer("transfer 1000002 1->2 9 post pending_id=1000000");
+        assert_eq!(
+            status_of(&mut life, post),
+            CreateTransferStatus::OutcomeLost as u32
+        );
+    }
+}
+
+#[test]
+fn below_level_7_a_pending_transfer_whose_end_is_lost_counts_as_posted() {
     let mut life = with_volumes(rising, 0, Some(0));
     life.send(transfer("transfer 1000000 1->2 9 pending").as_bytes())
         .unwrap();

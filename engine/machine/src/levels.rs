@@ -139,6 +139,8 @@ pub struct Features {
     pub encrypted_attachments: bool,
     /// Every state machine executes each request of a session only once, and accepts batches of commands.
     pub sessions_for_all: bool,
+    /// An event whose outcome depends on lost rows is refused, and is not treated as new.
+    pub lost_ids: bool,
 }
 
 impl Features {
@@ -184,6 +186,7 @@ impl Features {
             erasures: level >= DIGESTS_LEVEL,
             encrypted_attachments: level >= DIGESTS_LEVEL,
             sessions_for_all: level >= DIGESTS_LEVEL,
+            lost_ids: level >= DIGESTS_LEVEL,
         }
     }
 }

@@ -203,6 +203,9 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
     );
     assert!(http.get("/v1/accounts/1?details=true")["description"].is_null());
     assert_eq!(http.pay(&[hold("Hotel")]), ["exists"]);
+    assert_eq!(http.pay(&[transfer(100, 1, 2, 1, 1)]), ["outcome_lost"]);
+    let lost = json!({ "id": 101, "legs": [leg] }).to_string();
+    assert_eq!(http.request("POST /v1/transactions", JSON, &lost).0, 409);
     assert_eq!(describe(&mut http), 200);
     assert_eq!(
         http.get("/v1/accounts/1?details=true")["description"],

@@ -17,14 +17,13 @@ impl LostRows {
     /// Returns the record of a completely lost volume. `before` is the timestamp of the last row
     /// before it.
     pub(super) fn of_volume(volume: Volume, summary: &Summary, before: u64) -> Self {
-        let ids = summary.band.joined(summary.listed);
         Self {
             first: volume.chapters().start.into(),
             end: volume.chapters().end.into(),
             timestamp_first: before.saturating_add(1).into(),
             timestamp_last: summary.timestamp_last,
-            id_min: ids.first,
-            id_max: ids.last,
+            id_min: summary.band.first,
+            id_max: summary.band.last,
             seals: [summary.previous, summary.seal],
             reach: summary.reach,
             seed: summary.seed,
@@ -45,10 +44,6 @@ impl LostRows {
 
     pub(super) const fn chapters(&self) -> Range<u64> {
         self.first.get()..self.end.get()
-    }
-
-    const fn is_gap(&self) -> bool {
-        self.seals[1].get() != 0
     }
 
     /// Merges this record with `next`, whose chapters follow directly.
@@ -165,6 +160,12 @@ impl Losses {
     /// Returns whether one of these chapters belongs to a completely lost volume.
     pub(super) fn has_gap(&self, chapters: &Range<u64>) -> bool {
         overlapping(&self.gaps, chapters).is_some()
+    }
+
+    /// Returns whether this id lies among the increasing ids of a completely lost volume.
+    #[inline]
+    pub(super) fn has_gap_around(&self, id: u128) -> bool {
+        self.gaps.iter().any(|gap| gap.ids().contains(&id))
     }
 
     /// If this chapter is lost, returns the end of the range of lost chapters around it.

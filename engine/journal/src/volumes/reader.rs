@@ -4,8 +4,9 @@
 //! and goes on as if the page were empty, which reveals further pages that can be loaded in parallel.
 //! The caller must discard everything that it has learnt since the first miss.
 //!
-//! Once an operator has accepted the loss of rows, writes and searches by id treat them as nonexistent.
-//! Any other read that could need them is refused, because its answer might be wrong without them.
+//! Once an operator has accepted the loss of rows, searches by id skip them, and [`Reader::may_have_lost`] says whether
+//! they may have had an id. Any other read that could need them is refused, because its answer might be wrong without
+//! them.
 
 use core::cell::{Cell, RefCell};
 use core::ops::{ControlFlow, Range};
@@ -403,14 +404,42 @@ impl Reader {
         rows: &Range<usize>,
         mut visit: impl FnMut(OldChapter<'_>) -> Option<T>,
     ) -> Option<T> {
-        let select = |head: &Head| {
-            let (volume, summary) = (head.volume, &head.summary);
-            let key = table::id_key(id, summary.seed.get());
-            let listed = summary.listed.contains(id);
-            let listed = listed.then(|| self.probe(volume, summary, Table::Ids, key));
-            head.bands_around(id) | listed.unwrap_or(0)
-        };
+        let select = |head: &Head| self.children_with(head, id);
         self.skipping_losses(|| self.descend(rows, true, &select, &mut visit))
+    }
+
+    /// Returns a bitmap of the children of a volume that may have this id.
+    fn children_with(&self, head: &Head, id: u128) -> u8 {
+        let (volume, summary) = (head.volume, &head.summary);
+        let key = table::id_key(id, summary.seed.get());
+        let listed = summary.listed.contains(id);
+        let listed = listed.then(|| self.probe(volume, summary, Table::Ids, key));
+        head.bands_around(id) | listed.unwrap_or(0)
+    }
+
+    /// Returns whether a lost row before `end` may have had this id. The index of a lost chapter still lists its ids,
+    /// unless the whole volume is lost. In that case only the range of the increasing ids is known.
+    pub fn may_have_lost(&self, id: u128, end: usize) -> bool {
+        if self.losses.is_empty() {
+            return false;
+        } else if self.losses.has_gap_around(id) {
+            return true;
+        }
+        let is_found = Cell::new(false);
+        let select = |head: &Head| {
+            let children = self.children_with(head, id);
+            if head.volume.height > 1 {
+                return children;
+            }
+            for child in (0..CHILDREN).filter(|child| children >> child & 1 == 1) {
+                let chapter = head.volume.child(child).ordinal;
+                is_found.set(is_found.get() || self.losses.end_around(chapter).is_some());
+            }
+            0
+        };
+        let visit = &mut |_: OldChapter<'_>| None::<()>;
+        self.skipping_losses(|| self.descend(&(0..end), true, &select, visit));
+        is_found.get()
     }
 
     /// Returns the first chapter in `rows`, forwards or backwards, that may contain at least one key from each list of

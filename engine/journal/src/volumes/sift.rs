@@ -28,7 +28,7 @@ pub enum Verdict {
     Absent,
     /// A page was not in the cache, so the id must be checked again.
     Unknown,
-    /// A volume may have the id.
+    /// A volume may have the id, or a lost volume may have had it.
     Maybe,
 }
 
@@ -98,7 +98,9 @@ impl Reader {
         let mut verdicts = vec![Verdict::Absent; ids.len()];
         let mut candidates = Vec::new();
         for (position, &(id, _)) in (0..).zip(ids) {
-            if band.contains(id) && roots.iter().any(|root| root.summary.band.contains(id)) {
+            if band.contains(id) && roots.iter().any(|root| root.summary.band.contains(id))
+                || self.losses.has_gap_around(id)
+            {
                 verdicts[position as usize] = Verdict::Maybe;
             } else if lists.iter().any(|root| root.summary.listed.contains(id)) {
                 verdicts[position as usize] = Verdict::Unknown;

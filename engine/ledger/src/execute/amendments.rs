@@ -35,6 +35,8 @@ impl Books {
                 }
                 _ => CreateResult::new(at, S::IdAlreadyTaken.number()),
             };
+        } else if self.transfers.is_lost_id(id) {
+            return CreateResult::new(at, S::IdAlreadyTaken.number());
         }
         let status = match self.change_account(event, at) {
             Ok(change) => {

@@ -321,6 +321,7 @@ impl TransferCreation<'_> {
                     false => S::ExistsWithDifferentFlags,
                 });
             }
+            None if self.books.transfers.is_lost_id(id) => return Err(S::OutcomeLost),
             None => {}
             Some(Known::Spent) if is_planted(Mutant::FailedIdForgotten) => {}
             Some(Known::Spent) => return Err(S::IdAlreadyFailed),

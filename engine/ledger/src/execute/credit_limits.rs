@@ -144,7 +144,7 @@ impl Books {
             let may_credit = |ledger| self.rules.allows(Right::Credit, ledger);
             return Err(compare(event, row.as_limit(), may_credit));
         }
-        if self.transactions.has_promised(id) {
+        if self.transactions.has_promised(id) || self.transfers.is_lost_id(id) {
             return fail(S::IdAlreadyTaken);
         }
         if self.transfers.full() {

@@ -70,8 +70,12 @@ pub(crate) fn judge(
 #[cold]
 fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
     use CreateTransferStatus as S;
+    let unknown = match books.transfers.is_lost_id(event.pending_id.get()) {
+        true => S::OutcomeLost,
+        false => S::PendingTransferNotFound,
+    };
     let Some(row) = books.transfers.find_transfer(event.pending_id.get()) else {
-        return S::PendingTransferNotFound;
+        return unknown;
     };
     if let Err(status) = matches(event, event.flags(), &books.transfers.row(row)) {
         return status;
@@ -80,10 +84,10 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
         Some(Ended::Posted) => S::PendingTransferAlreadyPosted,
         Some(Ended::Voided) => S::PendingTransferAlreadyVoided,
         Some(Ended::Expired) => S::PendingTransferExpired,
-        // The outcome is missing only if the leader copied the pending transfer's row from old history
-        // into the log without its outcome. Answer "not found", because a panic here would stop every
+        // Unless the outcome is lost, it is missing only if the leader copied the pending transfer's row from old
+        // history into the log without its outcome. Answer "not found", because a panic here would stop every
         // replica at this entry.
-        None => S::PendingTransferNotFound,
+        None => unknown,
     }
 }
 

@@ -11,6 +11,8 @@
 //! - the row that any of those rows names in its `pending_id`, and the details of those transfers,
 //! - the keys under which the audit trail would record a refusal, and
 //! - the transfers with the timestamps of imported accounts.
+//!
+//! If an id leads to rows whose loss was accepted, the search puts that fact into the log in place of a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -226,6 +228,8 @@ pub(super) struct Search {
     /// The ids that were added to the search because a found row refers to them.
     followed: BTreeSet<(u128, bool)>,
     found: BTreeMap<usize, PrefetchedRow>,
+    /// The ids whose rows may be lost, and those of the pending transfers whose ends are lost.
+    lost: BTreeSet<u128>,
     /// The number of rows below the horizon in the previous step.
     end: usize,
     /// True if the write has details.
@@ -493,18 +497,11 @@ impl Search {
         if reader.is_saturated() {
             return;
         }
-        let (
-            Item {
-                need,
-                searched,
-                row,
-                ..
-            },
-            misses,
-        ) = (&self.items[at], reader.misses());
-        let found = match (*need, *row) {
+        let (item, misses) = (&self.items[at], reader.misses());
+        let (need, searched) = (item.need, item.searched);
+        let found = match (need, item.row) {
             (_, Some(row)) => Some((row, self.found[&row].event)),
-            (Need::Id(id) | Need::Pending(id), _) => reader.find_id(id, *searched..self.end),
+            (Need::Id(id) | Need::Pending(id), _) => reader.find_id(id, searched..self.end),
             (Need::Timestamp(timestamp), _) => {
                 reader.first_since(timestamp, self.end).and_then(|row| {
                     let event = reader.chapter_of_row(row)?.row(row)?;
@@ -529,17 +526,35 @@ impl Search {
             let losses = reader.losses_met();
             let outcome = is_pending
                 .then(|| books.outcome_before(TransferRow::new(row), &event.transfer(), self.end));
-            // The transfer is not open, so it has ended. If the row that ended it is lost, it
-            // counts as posted, so that it cannot end a second time.
             let is_end_lost = reader.losses_met() != losses && reader.misses() == misses;
-            let outcome = outcome.flatten().or(is_end_lost.then_some(Ended::Posted));
+            let outcome = match outcome.flatten() {
+                None if is_end_lost => self.assume_end(books, &event),
+                outcome => outcome,
+            };
             self.items[at].row = Some(row);
             self.note(row, event, outcome.map_or(0, |ended| ended as u64));
             self.note_pieces(books, row, &event);
+        } else if let Need::Id(id) | Need::Pending(id) = need
+            && books.features.lost_ids
+            && reader.may_have_lost(id, self.end)
+        {
+            self.lost.insert(id);
         }
         if reader.misses() == misses {
             self.items[at].searched = self.end;
         }
+    }
+
+    /// Returns the outcome of a pending transfer that is not open, and whose end is lost.
+    ///
+    /// Below format level 7 it counts as posted, so that it cannot end a second time. So does a transaction's
+    /// reservation, which would otherwise count as open.
+    fn assume_end(&mut self, books: &Books, pending: &EventRow) -> Option<Ended> {
+        if !books.features.lost_ids || pending.fields().pending_id.get() != 0 {
+            return Some(Ended::Posted);
+        }
+        self.lost.insert(pending.fields().id.get());
+        None
     }
 
     /// If the write may compare a transfer's details, adds their pieces from old history to the found rows.
@@ -563,7 +578,8 @@ impl Search {
     }
 
     fn entries(&self) -> Vec<(u8, Vec<u8>)> {
-        let rows = Vec::from_iter(self.found.values().copied());
+        let lost = self.lost.iter().copied().map(PrefetchedRow::of_lost_id);
+        let rows = Vec::from_iter(self.found.values().copied().chain(lost));
         let entries = rows.chunks(ENTRY_ROWS).enumerate();
         let entry = |(nth, rows): (usize, &[PrefetchedRow])| {
             (RECALL, [&[u8::from(nth > 0)], rows.as_bytes()].concat())

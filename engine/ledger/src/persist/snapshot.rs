@@ -417,7 +417,7 @@ impl Snapshot {
             horizon: horizon(books),
             origin: old.origin.into_iter(),
             losses: Vec::from_iter(old.losses.all().copied()).into_iter(),
-            prefetched: Vec::from_iter(old.all_prefetched().copied()).into_iter(),
+            prefetched: Vec::from_iter(old.all_prefetched()).into_iter(),
             sparse_from,
             partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
             undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),

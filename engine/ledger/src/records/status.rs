@@ -171,6 +171,9 @@ statuses! {
         /// An earlier transfer with this id failed for a transient reason, so the id cannot be used
         /// again.
         IdAlreadyFailed = 68, "id_already_failed";
+        /// The rows that may have had this id, or that say how the pending transfer has ended, are lost. An earlier
+        /// attempt may have succeeded. TigerBeetle does not have this status.
+        OutcomeLost = 1023, "outcome_lost";
         /// The group has reached its limit of transfers. TigerBeetle does not have this status.
         TransfersFull = 1002, "transfers_full";
         /// The flags contradict each other.
@@ -529,7 +532,7 @@ mod tests {
         // TigerBeetle removed the rule with the number 18: the amount of a transfer may be 0.
         let expected: Vec<u32> = (1..=68)
             .filter(|n| *n != 18)
-            .chain([1002, 1003, u32::MAX])
+            .chain([1002, 1003, 1023, u32::MAX])
             .collect();
         assert_eq!(transfers, expected);
     }

@@ -3,13 +3,14 @@
 //! When a log entry is applied, the only old rows that it can read are the *prefetched* rows, which the leader has put
 //! into the log ahead of that entry.
 //!
-//! - The horizon and the prefetched rows change no reply, timestamp or digest.
+//! - The horizon and the prefetched rows change no reply, timestamp or digest, unless rows are lost. The leader then
+//!   also prefetches the ids that lead to lost rows.
 //! - Prefetched rows never become stale, so they may stay until the next prefetch replaces them.
 //! - Read requests are not limited to the prefetched rows. They see all old history through [`Reader`].
 
 use core::cell::Cell;
 use core::ops::{Deref, DerefMut, RangeInclusive};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use journal::PageCache;
 use journal::tiering::Tiering;
@@ -36,6 +37,20 @@ pub(crate) struct PrefetchedRow {
     pub(crate) event: EventRow,
 }
 
+impl PrefetchedRow {
+    /// The row number of a record that carries only a lost id.
+    const LOST: u64 = u64::MAX;
+
+    /// Returns the record which says that the row with this id, or the row that ended this pending transfer, may be lost.
+    pub(crate) fn of_lost_id(id: u128) -> Self {
+        Self {
+            row: Self::LOST.into(),
+            outcome: 0.into(),
+            event: EventRow::spent(id, 0),
+        }
+    }
+}
+
 /// A group's view of the history below its horizon.
 pub(crate) struct OldRows {
     tiering: Tiering,
@@ -49,6 +64,7 @@ pub(crate) struct OldRows {
     ids: BTreeMap<u128, usize>,
     /// The timestamps of the prefetched transfers.
     timestamps: BTreeMap<u64, usize>,
+    lost_ids: BTreeSet<u128>,
     /// True while a read runs, and false while an entry is applied.
     pub(crate) is_reading: Cell<bool>,
 }
@@ -77,6 +93,7 @@ impl OldRows {
             prefetched: BTreeMap::new(),
             ids: BTreeMap::new(),
             timestamps: BTreeMap::new(),
+            lost_ids: BTreeSet::new(),
             is_reading: Cell::new(false),
         }
     }
@@ -104,13 +121,16 @@ impl OldRows {
         self.prefetched.clear();
         self.ids.clear();
         self.timestamps.clear();
+        self.lost_ids.clear();
     }
 
     /// Adds a prefetched row. A row at or above the horizon is ignored, because the transfer table
     /// still has it.
     pub(crate) fn add_prefetched(&mut self, prefetched: &PrefetchedRow) {
         let (row, fields) = (prefetched.row.get() as usize, prefetched.event.fields());
-        if row < self.rows() {
+        if prefetched.row.get() == PrefetchedRow::LOST {
+            self.lost_ids.insert(fields.id.get());
+        } else if row < self.rows() {
             self.prefetched.insert(row, *prefetched);
             if prefetched.event.has_id() {
                 self.ids.insert(fields.id.get(), row);
@@ -121,8 +141,20 @@ impl OldRows {
         }
     }
 
-    pub(crate) fn all_prefetched(&self) -> impl Iterator<Item = &PrefetchedRow> {
-        self.prefetched.values()
+    pub(crate) fn all_prefetched(&self) -> impl Iterator<Item = PrefetchedRow> {
+        let lost = self.lost_ids.iter().copied().map(PrefetchedRow::of_lost_id);
+        self.prefetched.values().copied().chain(lost)
+    }
+
+    #[inline]
+    pub(crate) fn has_lost_ids(&self) -> bool {
+        !self.lost_ids.is_empty()
+    }
+
+    /// Returns whether the leader has found that this id leads to lost rows. A row that has the id takes precedence.
+    #[inline]
+    pub(crate) fn is_lost_id(&self, id: u128) -> bool {
+        self.has_lost_ids() && self.lost_ids.contains(&id)
     }
 
     #[inline]

@@ -41,6 +41,13 @@ impl TransferTable {
         self.rows().old().end_of_loss(row).is_some()
     }
 
+    /// Returns whether a lost row may have had this id, or has ended the pending transfer with this id. It holds for
+    /// the ids of the log entry that is being applied.
+    #[inline]
+    pub(crate) fn is_lost_id(&self, id: u128) -> bool {
+        self.rows().old().is_lost_id(id)
+    }
+
     /// Returns the time of the last lost row. Only losses that an operator has accepted count.
     pub(crate) fn last_loss(&self) -> Option<u64> {
         let losses = self.rows().old().losses.all();

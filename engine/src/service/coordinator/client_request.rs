@@ -301,14 +301,15 @@ impl ClientRequest {
         Ok((withdrawn.flatten()).unwrap_or_else(|| body.slice(..results.len())))
     }
 
-    /// Replies to a create request. If a TigerBeetle client would get one of Quorate's own statuses, its session is
+    /// Replies to a create request. If a TigerBeetle client would get the status of a full table, its session is
     /// evicted instead, because such a client aborts on an unknown status.
     pub(super) fn created(&self, joined: Option<Bytes>, routing: &Routing) -> RequestStep {
         let knows_all_statuses = routing.own.is_none() || self.is_of_ledger_client();
         match joined {
-            Some(body) if !knows_all_statuses && route::is_full(&body) => {
-                RequestStep::Evict(Reason::InvalidBody)
-            }
+            Some(body) if !knows_all_statuses => match route::for_tigerbeetle(body) {
+                None => RequestStep::Evict(Reason::InvalidBody),
+                known => RequestStep::reply(known),
+            },
             joined => RequestStep::reply(joined),
         }
     }

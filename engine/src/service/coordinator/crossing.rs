@@ -166,7 +166,7 @@ fn in_tigerbeetles_terms(results: &mut [CreateResult], operation: u8) {
         CREATE_TRANSFERS => CreateTransferStatus::PendingTransferExpired.number(),
         _ => CreateAccountStatus::LinkedEventFailed.number(),
     };
-    let own = results.iter_mut().filter(|result| route::is_ours(result));
+    let own = results.iter_mut().filter(|result| route::is_full(result));
     own.for_each(|result| result.status.set(status));
 }
 

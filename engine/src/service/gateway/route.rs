@@ -694,20 +694,34 @@ impl Spread {
     }
 }
 
-/// Returns true if a reply contains a status that TigerBeetle clients do not know, which means that
-/// a table of the ledger is full.
+/// Returns a reply with only statuses that TigerBeetle's clients know, or `None` if it says that a table is full.
+///
+/// `outcome_lost` becomes an id conflict, which claims neither that the event is booked nor that it has failed.
 #[must_use]
-pub(crate) fn is_full(body: &[u8]) -> bool {
-    let Ok(results) = Batches::parse(body, RESULT_BYTES) else {
-        return false;
-    };
-    let results = <[CreateResult]>::ref_from_bytes(results.elements());
-    results.is_ok_and(|results| results.iter().any(is_ours))
+pub(crate) fn for_tigerbeetle(body: Bytes) -> Option<Bytes> {
+    let elements = Batches::parse(&body, RESULT_BYTES).map_or(&[][..], |all| all.elements());
+    let results = <[CreateResult]>::ref_from_bytes(elements).unwrap_or_default();
+    if !results.iter().any(is_ours) {
+        return Some(body);
+    } else if results.iter().any(is_full) {
+        return None;
+    }
+    let conflict = CreateTransferStatus::ExistsWithDifferentFlags.number();
+    let mut results = results.to_vec();
+    let lost = results.iter_mut().filter(|result| is_ours(result));
+    lost.for_each(|result| result.status.set(conflict));
+    let trailer = &body[elements.len()..];
+    Some(Bytes::from([results.as_bytes(), trailer].concat()))
 }
 
 /// Returns whether a result has one of Quorate's own statuses.
-pub(crate) fn is_ours(result: &CreateResult) -> bool {
+fn is_ours(result: &CreateResult) -> bool {
     (OURS..u32::MAX).contains(&result.status.get())
+}
+
+/// Returns whether a result for a TigerBeetle client says that a table of the ledger is full.
+pub(crate) fn is_full(result: &CreateResult) -> bool {
+    is_ours(result) && result.status.get() != CreateTransferStatus::OutcomeLost.number()
 }
 
 #[cfg(test)]

@@ -115,6 +115,8 @@ impl Exchange {
                 return Ok(None);
             }
             Some(S::Exists) if leg == 0 => return Ok(None),
+            // Money may have moved, so a refusal would invite a second payment.
+            Some(S::OutcomeLost) => return Err(lost()),
             Some(status) => status.name(),
             None => results[leg]
                 .detail_status()
@@ -225,7 +227,7 @@ impl Exchange {
                 Some(refusal) => return Ok(Some(refusal)),
                 None => {}
             }
-            // If a leg's row is lost, the ledger has forgotten its id, and would book that leg again.
+            // If a leg's row is lost, the ledger may have forgotten its id, and would book that leg again.
             if self.may_have_lost_legs(chain.id, &chain.note).await? {
                 let legs = self.legs(chain.id, &chain.note).await?;
                 return chain

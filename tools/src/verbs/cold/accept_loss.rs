@@ -36,13 +36,15 @@ cannot be taken back, so look for copies of the store and for its keys first.";
 /// The consequences of accepting a loss. The command shows them both before and after the acceptance.
 const RISKS: &str = "\
 Balances stay as they are. Without these rows:
-  - A transfer that is sent again with one of their ids is taken for a new one, and is PAID TWICE.
-    Make sure that no application repeats a request of these periods.
-  - A lookup of such an id finds nothing, and a pending transfer whose end is lost counts as posted.
+  - A lookup of one of their ids finds nothing. From level 7 on, a transfer that is sent again gets outcome_lost
+    if the ledger recognises its id, and so does a post or a void of a pending transfer whose end is lost.
   - The names, descriptions and metadata in them are gone, also those of accounts.
-- Statements, past balances, queries and changes that could need a lost row get no answer.
+  - Statements, past balances, queries and changes that could need a lost row get no answer.
     Limit them to the times before or after.
 ";
+
+/// The further consequence for rows whose index is lost too.
+const WITHOUT_INDEX: &str = "  Their index is lost too, so a transfer with a random id or a name is PAID TWICE if it is sent again.\n";
 
 /// The consequences for an application's journal.
 const JOURNAL_RISKS: &str = "\
@@ -105,8 +107,10 @@ struct Loss {
 struct Transfers {
     from: String,
     until: String,
-    id_min: String,
-    id_max: String,
+    /// True if the index of these rows is lost too. The bounds then cover only the ids that rise with time.
+    index_lost: bool,
+    id_min: Option<String>,
+    id_max: Option<String>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -260,6 +264,7 @@ impl Loss {
             true => record.positions(),
             false => row_of(record.first)..row_of(record.end),
         };
+        let ids = Some(record.ids()).filter(|ids| !ids.is_empty());
         Self {
             group,
             accepted,
@@ -269,8 +274,9 @@ impl Loss {
             transfers: (!is_journal).then(|| Transfers {
                 from: display_instant(record.timestamp_first.get()),
                 until: display_instant(record.timestamp_last.get()),
-                id_min: record.id_min.to_string(),
-                id_max: record.id_max.to_string(),
+                index_lost: record.is_gap(),
+                id_min: ids.as_ref().map(|ids| ids.start().to_string()),
+                id_max: ids.as_ref().map(|ids| ids.end().to_string()),
             }),
             record: *record,
         }
@@ -298,6 +304,7 @@ fn render(report: &AcceptLossReport) -> String {
         let Some(Transfers {
             from,
             until,
+            index_lost,
             id_min,
             id_max,
         }) = &one.transfers
@@ -308,7 +315,13 @@ fn render(report: &AcceptLossReport) -> String {
             0 => writeln!(text, "  booked until {until}"),
             _ => writeln!(text, "  booked between {from} and {until}"),
         };
-        _ = writeln!(text, "  with ids between {id_min} and {id_max}");
+        if let (Some(id_min), Some(id_max)) = (id_min, id_max) {
+            let kind = if *index_lost { "rising ids" } else { "ids" };
+            _ = writeln!(text, "  with {kind} between {id_min} and {id_max}");
+        }
+        if *index_lost {
+            text += WITHOUT_INDEX;
+        }
     }
     text += match report.losses[0].transfers {
         Some(_) => RISKS,

@@ -44,7 +44,9 @@ impl TransferCreation<'_> {
             (Some(Known::Transfer(row)), _) if !self.books.transfers.is_lost(row.0 as usize) => {
                 self.compare_details(own, owner, row)
             }
-            (None, Some(terms)) => self.check_terms(owner, terms),
+            (None, Some(terms)) if !self.books.transfers.is_lost_id(id) => {
+                self.check_terms(owner, terms)
+            }
             _ => Ok(()),
         }
     }

@@ -37,10 +37,12 @@ impl Window {
         if !self.is_new {
             eligible = self.unused(books, events, eligible);
         }
-        if !books.transactions.is_empty() {
+        if !books.transactions.is_empty() || books.transfers.rows().old().has_lost_ids() {
             for nth in each(eligible) {
-                let is_promised = books.transactions.has_promised(events[nth].id.get());
-                eligible &= !(Positions::from(is_promised) << nth);
+                let id = events[nth].id.get();
+                let is_taken =
+                    books.transactions.has_promised(id) || books.transfers.is_lost_id(id);
+                eligible &= !(Positions::from(is_taken) << nth);
             }
         }
         if eligible != 0 && (!self.is_rising || self.resolving != 0) {

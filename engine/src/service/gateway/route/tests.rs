@@ -5,7 +5,7 @@ use ledger::account::Account;
 use ledger::directory::Directory;
 use ledger::instruction::operation::GET_BALANCES_AT;
 use ledger::period::{BalanceAt, Moment};
-use ledger::status::CreateResult;
+use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::operation::{LOOKUP_ACCOUNTS, Shape};
@@ -133,6 +133,22 @@ fn a_chain_over_several_groups_is_taken_out_and_put_back() {
     let times: Vec<u64> = joined.iter().map(|result| result.timestamp.get()).collect();
     assert_eq!(times, [1, 2, 7, 8, 9, 10]);
     assert!(spread.join(&answers).is_none(), "nobody has carried it out");
+}
+
+#[test]
+fn a_tigerbeetle_client_gets_an_id_conflict_for_a_lost_outcome() {
+    use CreateTransferStatus::{Created, ExistsWithDifferentFlags, OutcomeLost, TransfersFull};
+    let reply = |statuses: [CreateTransferStatus; 2]| {
+        let results = statuses.map(|status| CreateResult::new(7, status.number()));
+        let mut body = results.as_bytes().to_vec();
+        batches::close(&mut body, 0, &[1, 1], size_of::<CreateResult>());
+        Bytes::from(body)
+    };
+    let told = |statuses| super::for_tigerbeetle(reply(statuses));
+    let conflict = Some(reply([Created, ExistsWithDifferentFlags]));
+    assert_eq!(told([Created, OutcomeLost]), conflict);
+    assert_eq!(told([Created, ExistsWithDifferentFlags]), conflict);
+    assert_eq!(told([TransfersFull, OutcomeLost]), None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! - Every range of rows that a leader reports as lost includes a chapter (a file of old history) of
 //!   which no copy exists.
 //! - A lookup may miss an old transfer, and a retry may create it again, only if such a range covers
-//!   the transfer's id and time.
+//!   the transfer's time and, unless the range's index is lost too, its id.
 
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
 use ledger::lost_rows::{LossReport, LostRows};
@@ -134,7 +134,7 @@ impl StoreRun<'_> {
     pub(super) fn judge_forgotten(&self) -> Result<(), Broken> {
         for (group, id, timestamp) in Load::forgotten(self.world) {
             let covers = |it: &LostRows| {
-                (it.id_min.get()..=it.id_max.get()).contains(&id)
+                (it.is_gap() || it.ids().contains(&id))
                     && (it.timestamp_first.get()..=it.timestamp_last.get()).contains(&timestamp)
             };
             if !self
