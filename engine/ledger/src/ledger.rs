@@ -735,7 +735,9 @@ impl StateMachine for Ledger {
     }
 
     fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
-        query_cost(operation, payload)
+        let mut cost = query_cost(operation, payload);
+        cost.is_for_write = self.is_for_write(operation, payload);
+        cost
     }
 
     fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {

@@ -652,6 +652,35 @@ fn a_client_of_one_ledger_reads_a_note_of_the_cluster_but_cannot_write_one() {
 }
 
 #[test]
+fn a_check_of_ids_counts_as_part_of_a_write_only_for_a_caller_who_may_write() {
+    let (mut run, mut policy) = (RulesRun::new(0, false), empty_policy(1));
+    run.raise_to_level_6(0);
+    policy.clients = Some(vec![
+        Rights::new("client/a").with(Right::Pay, once(1..=1).collect()),
+        Rights::new("client/b").with(Right::Read, once(0..=u32::MAX).collect()),
+    ]);
+    assert_eq!(
+        run.send("local", PUT_RULES, &signed(&policy, &keys())),
+        [CREATED]
+    );
+    for (client, operation, expected) in [
+        ("client/a", CHECK_TRANSFER_IDS, true),
+        ("client/a", CHECK_ACCOUNT_IDS, false),
+        ("client/a", LOOKUP_TRANSFERS, false),
+        ("client/b", CHECK_TRANSFER_IDS, false),
+        ("client/b", EXAMINE_TRANSFERS, false),
+        ("client/unlisted", CHECK_TRANSFER_IDS, false),
+        ("local", CHECK_ACCOUNT_IDS, true),
+    ] {
+        let read = Caller::new(client)
+            .expect("a name")
+            .name(operation, &[0; 128]);
+        let cost = run.twin.ledger.query_cost(NAMED, &read);
+        assert_eq!(cost.is_for_write, expected, "{client}: {operation}");
+    }
+}
+
+#[test]
 fn an_import_that_a_rule_has_stopped_goes_on_without_a_gap() {
     let (mut run, mut policy, mut rule) =
         (RulesRun::new(0, false), empty_policy(1), Rule::default());

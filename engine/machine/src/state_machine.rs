@@ -43,6 +43,9 @@ pub struct QueryCost {
     /// True if the work can grow with the size of the state. Such reads have queues of their own,
     /// so that they do not delay lookups.
     pub is_scan: bool,
+    /// True if the read is a step of a write, and its caller may write. Such a read is not throttled in favour of
+    /// writes, unless its sender has a read-only role.
+    pub is_for_write: bool,
 }
 
 impl QueryCost {
@@ -52,6 +55,7 @@ impl QueryCost {
         Self {
             reply_bytes_max,
             is_scan,
+            is_for_write: false,
         }
     }
 }

@@ -88,6 +88,10 @@ pub(crate) const READ_SLICE_NS_IDLE: u64 = 200_000;
 /// if that is more.
 pub(crate) const READ_SHARE: u64 = 3;
 
+/// The minimum time budget in one turn for the reads that are steps of writes, in nanoseconds. In a longer turn, they
+/// may take as long as the turn's other work.
+pub(crate) const CHECK_SLICE_NS: u64 = 1_000_000;
+
 /// The bytes of applied and durable entries that one core keeps in memory for followers that lag
 /// slightly. The core's groups share them equally.
 pub(crate) const WINDOW_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -12,10 +12,11 @@ use machine::old_history::Wait;
 use machine::state_machine::{QueryCost, QuerySlice, StateMachine};
 use rules::limits::RULES_MAX;
 use rules::residency::CopyDemands;
+use rules::rights::Right;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U128;
 
-use crate::instruction::{Read, Request};
+use crate::instruction::{Read, Request, operation};
 use crate::ledger::Ledger;
 use crate::ledger::callers::may_read;
 use crate::operations::{Body, Operation};
@@ -115,6 +116,19 @@ fn account_of(read: &Read<'_>) -> Option<U128> {
 }
 
 impl Ledger {
+    /// Returns whether a read checks the ids of a write, for a caller that has the right to such a write.
+    pub(super) fn is_for_write(&self, number: u8, payload: &[u8]) -> bool {
+        let (caller, number, _) = caller::split(number, payload);
+        let may = |right| self.books.rules.permit(caller).allows_somewhere(right);
+        match number {
+            operation::CHECK_TRANSFER_IDS => may(Right::Pay) || may(Right::Credit),
+            operation::EXAMINE_TRANSFERS => may(Right::Pay),
+            operation::CHECK_ACCOUNT_IDS | operation::EXAMINE_ACCOUNTS => may(Right::Open),
+            operation::EXAMINE_CREDIT_LIMITS => may(Right::Credit),
+            _ => false,
+        }
+    }
+
     /// Returns which ledgers a read may show, or `None` if it shows nothing.
     fn permit_for(&self, read: &Read<'_>, caller: Option<Caller>) -> Option<Permit> {
         let books = &self.books;

@@ -99,6 +99,10 @@ impl Permit {
         self.ledgers(right).is_none_or(Numbers::is_all)
     }
 
+    pub(crate) fn allows_somewhere(&self, right: Right) -> bool {
+        self.ledgers(right).is_none_or(|own| !own.is_empty())
+    }
+
     pub(crate) fn shows_each(&self, ledgers: &Numbers) -> bool {
         (self.ledgers(Right::Read)).is_none_or(|own| own.is_all() || own.covers(ledgers))
     }

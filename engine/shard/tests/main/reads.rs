@@ -5,6 +5,7 @@ use machine::ids::Time;
 use net::frame::Kind;
 use net::inspect::{InspectHead, Topic};
 use net::request::{Consistency, RequestHead, Status};
+use net::tls::name::{Holder, Label};
 use net::transport::{ConnectionId, Outgoing, Remote, Transport};
 use shard::limits::{
     CONNECTION_REPORTS_MAX, READ_DEAF_NS, READ_QUEUE_BYTES_MAX, READ_REPLY_BYTES_MAX,
@@ -14,7 +15,7 @@ use shard::shard::reads::{CANCEL, CLAIM, IN_PROGRESS, PROBE, about};
 
 use crate::laggards::{BYTES, add_until_installed};
 use crate::snapshots::{SMALL, add_many, payload};
-use crate::tally::{ADD, SCAN, SCANS, SCANS_END};
+use crate::tally::{ADD, CHECK, CHECK_SLICES, CHECK_STEPS, SCAN, SCANS, SCANS_END};
 use crate::wire::WireEnd;
 use crate::world::{CLIENT, SECOND, World};
 
@@ -93,6 +94,42 @@ fn writes_and_lookups_pass_a_long_read_which_outlasts_its_leader() {
         (Status::Ok, before.0, first)
     );
     assert_eq!(SCANS.get(), 1);
+}
+
+#[test]
+fn a_check_for_a_write_is_throttled_only_if_its_sender_may_not_write() {
+    let name = Label::new("anna").expect("a name");
+    let [client, auditor] = [Holder::Client(name), Holder::Auditor(name)].map(|holder| {
+        // The scan uses up the reads' share of every turn, and makes its kind of reads pause.
+        let (mut world, leader) = endless(World::new(1, 1));
+        (world.wire.0.borrow_mut().holders).insert(ConnectionId(2), holder);
+        send(
+            &world,
+            connect(&world, leader),
+            &scan(1),
+            &8_u32.to_le_bytes(),
+        );
+        world.add(0, b"y");
+        CHECK_STEPS.set(80);
+        let check = world.request(leader, 0, CHECK, &[], false);
+        assert_eq!(answer(&mut world, check).0, Status::Ok);
+        CHECK_SLICES.take()
+    });
+    assert!(client == 1 && auditor > 10, "{client}, {auditor}");
+}
+
+#[test]
+fn an_endless_check_holds_up_neither_writes_nor_lookups() {
+    let (mut world, leader) = endless(World::new(1, 1));
+    CHECK_STEPS.set(u64::MAX);
+    let check = world.request(leader, 0, CHECK, &[], false);
+    world.run_until(SECOND, "it begins", |_| CHECK_SLICES.get() > 0);
+    world.add(0, b"y");
+    assert_eq!(world.look(leader, 0, false), Some((Status::Ok, 2)));
+    CHECK_STEPS.set(0);
+    assert_eq!(answer(&mut world, check).0, Status::Ok);
+    world.run_for(SECOND / 50);
+    assert_eq!(world.shard(leader).reads_open(), (0, 0));
 }
 
 #[test]

@@ -31,10 +31,16 @@ const LET_GO: u8 = 4;
 pub(crate) const SCAN: u8 = 5;
 /// The operation whose entry is a backup barrier. With a payload, it also requests a snapshot.
 pub(crate) const BARRIER: u8 = 6;
+/// The read operation that is a step of a write. It acts as [`LOOK`] after it has taken [`CHECK_STEPS`].
+pub(crate) const CHECK: u8 = 17;
 
 thread_local! {
     /// The number of scans that this thread's state machines have begun.
     pub(crate) static SCANS: Cell<u64> = const { Cell::new(0) };
+    /// The number of steps, of ten virtual microseconds each, that this thread's next check has yet to take.
+    pub(crate) static CHECK_STEPS: Cell<u64> = const { Cell::new(0) };
+    /// The number of time slices in which this thread's checks have run.
+    pub(crate) static CHECK_SLICES: Cell<u64> = const { Cell::new(0) };
     /// False while this thread's scans must not end.
     pub(crate) static SCANS_END: Cell<bool> = const { Cell::new(true) };
     /// True if this thread's state machines reject snapshots as written by a newer version.
@@ -214,7 +220,7 @@ impl StateMachine for Tally {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),
             ADD | BARRIER => Ok(Admission::Write),
-            LOOK | SCAN | SESSION_OF => Ok(Admission::Read),
+            LOOK | SCAN | CHECK | SESSION_OF => Ok(Admission::Read),
             HOLD if payload.len() == 8 => Ok(Admission::Write),
             _ => Err(Refusal::UnknownOperation),
         }
@@ -255,10 +261,20 @@ impl StateMachine for Tally {
         let bytes = payload
             .first_chunk()
             .map_or(8, |bytes| u32::from_le_bytes(*bytes));
-        QueryCost::new(bytes as usize, operation == SCAN)
+        let mut cost = QueryCost::new(bytes as usize, operation == SCAN);
+        cost.is_for_write = operation == CHECK;
+        cost
     }
 
     fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        CHECK_SLICES.set(CHECK_SLICES.get() + u64::from(slice.operation == CHECK));
+        while slice.operation == CHECK && CHECK_STEPS.get() > 0 {
+            CHECK_STEPS.set(CHECK_STEPS.get() - 1);
+            SPENT_NS.set(SPENT_NS.get() + 10_000);
+            if !(slice.spend)(100) {
+                return None;
+            }
+        }
         let began = slice.progress.get_or_insert_with(|| {
             SCANS.set(SCANS.get() + u64::from(slice.operation == SCAN));
             self.query(slice.operation, slice.payload, slice.reply);

@@ -10,6 +10,8 @@
 //!   if a request wakes the core earlier. Without writes, the sleep is only a quarter of a slice.
 //! - The rows that a read reports as processed count as time too, so a slice also ends if the clock
 //!   stands still.
+//! - Checks (reads that are steps of writes) have a budget of their own, and neither pause nor sleep. Writes wait for
+//!   them, so throttling them would only leave the core idle.
 
 use machine::ids::Time;
 
@@ -70,15 +72,8 @@ impl Share {
             true => limits::READ_SLICE_NS,
             false => limits::READ_SLICE_NS_IDLE,
         };
-        Meter {
-            clock,
-            began: now,
-            is_writing,
-            budget: least.max(now.since(began) / limits::READ_SHARE),
-            rows: 0,
-            look_at: LOOK_ROWS,
-            spent: 0,
-        }
+        let budget = least.max(now.since(began) / limits::READ_SHARE);
+        Meter::new(clock, now, budget, is_writing)
     }
 
     /// Returns the time at which reads may run again, if they must not run in this turn.
@@ -115,6 +110,26 @@ pub(super) struct Meter<'a, C> {
     rows: usize,
     /// The value of `rows` at which the clock is read next.
     look_at: usize,
+}
+
+impl<'a, C> Meter<'a, C> {
+    const fn new(clock: &'a C, now: Time, budget: u64, is_writing: bool) -> Self {
+        Self {
+            clock,
+            began: now,
+            is_writing,
+            budget,
+            rows: 0,
+            look_at: LOOK_ROWS,
+            spent: 0,
+        }
+    }
+
+    /// Starts to measure the checks of a turn that started at `began`.
+    pub(super) fn of_checks(clock: &'a C, began: Time, now: Time) -> Self {
+        let budget = limits::CHECK_SLICE_NS.max(now.since(began));
+        Self::new(clock, now, budget, true)
+    }
 }
 
 impl<C: Clock> Meter<'_, C> {

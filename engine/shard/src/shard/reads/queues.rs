@@ -13,6 +13,8 @@
 //! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
 //! - Read-only roles, such as auditors, have four further kinds of queues, whose memory limits and
 //!   pauses are separate from those of ordinary clients.
+//! - A *check* is a read that is a step of a write. Checks have two further kinds of queues, which run first and are
+//!   not throttled. A read from a read-only role never counts as a check.
 //! - A read that waits for old history (past transfers that are not kept in memory) takes no slices. It
 //!   is refused if that history is unavailable.
 //! - A linearizable read is *held* until the open transactions that it concerns have ended.
@@ -42,11 +44,13 @@ use crate::turn::prefetch;
 use crate::turn::reply::{Position, Replies};
 
 /// The number of kinds of queues.
-pub(super) const KINDS: usize = 8;
-/// The bits of a queue's kind: for large replies, for scans, and for read-only roles.
+pub(super) const KINDS: usize = 10;
+/// The bits of a queue's kind: for large replies, for scans, for read-only roles, and for checks. The last
+/// combines only with the first.
 const LARGE: usize = 1;
 const SCANS: usize = 2;
 const READERS: usize = 4;
+const CHECKS: usize = 8;
 /// The largest body of a request that counts as small, in bytes.
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
 /// The largest reply that counts as small, in bytes.
@@ -207,6 +211,8 @@ pub(crate) struct Reads {
     queues: BTreeMap<QueueId, Queue>,
     kinds: [KindTimers; KINDS],
     senders: Senders,
+    /// The queues of checks, in the order of their next steps.
+    checks: VecDeque<QueueId>,
     /// The number of unanswered reads under each id.
     open: BTreeMap<ReadId, u32>,
     /// The ids that were cancelled. Such a read may still be waiting for its read index.
@@ -243,10 +249,7 @@ impl Reads {
             return answer_at_once(replica, &request, replies, now);
         }
         let cost = replica.machine.query_cost(head.operation, &request.payload);
-        let may_write = matches!(holder, None | Some(Holder::Node(_) | Holder::Client(_)));
-        let kind = LARGE * usize::from(cost.reply_bytes_max > SMALL_BYTES)
-            + SCANS * usize::from(cost.is_scan)
-            + READERS * usize::from(!may_write);
+        let kind = kind_of(cost, holder);
         let is_linearizable = head.consistency == Consistency::Linearizable;
         let held = is_linearizable.then(|| replica.machine.hooks().waiting);
         let mut read = Read {
@@ -260,6 +263,7 @@ impl Reads {
         let bytes = read.request_bytes();
         let queue = self.queues.entry((connection, kind)).or_insert_with(|| {
             self.senders.add(holder, (connection, kind));
+            (self.checks).extend((kind & CHECKS != 0).then_some((connection, kind)));
             Queue {
                 holder,
                 ..Queue::default()
@@ -355,7 +359,7 @@ impl Reads {
             self.senders.count(queue.holder, kind, |held| {
                 held.replies -= queue.unsent_bytes
             });
-            self.senders.remove(queue.holder, (connection, kind));
+            self.forget(queue.holder, (connection, kind));
             self.stuck = 0;
         }
     }
@@ -416,9 +420,47 @@ impl Reads {
         })
     }
 
-    /// Runs slices for the reads' share of a turn that started at `began`. `written` is a number
-    /// that changes whenever the core writes to its log.
+    /// Runs the checks, and then the other reads for their share of a turn that started at `began`. `written` is a
+    /// number that changes whenever the core writes to its log.
     pub(crate) fn serve(
+        &mut self,
+        serving: &mut Serving<'_>,
+        began: Time,
+        written: u64,
+        clock: &impl Clock,
+    ) -> NextRun {
+        let checks = self.serve_checks(serving, began, clock);
+        checks.and(self.serve_share(serving, began, written, clock))
+    }
+
+    fn serve_checks(
+        &mut self,
+        serving: &mut Serving<'_>,
+        began: Time,
+        clock: &impl Clock,
+    ) -> NextRun {
+        if self.checks.is_empty() {
+            return NextRun::Wait(None);
+        }
+        let (now, answered) = (clock.now(), serving.replies.counts.answered);
+        let (mut meter, mut stuck) = (Meter::of_checks(clock, began, now), 0);
+        while stuck < self.checks.len() && meter.has_time() {
+            let id = self.checks[0];
+            self.checks.rotate_left(1);
+            let has_worked = self.step_queue(id, serving, &mut meter, now);
+            meter.end_step(has_worked);
+            match has_worked || !self.queues.contains_key(&id) {
+                true => (stuck, self.stuck) = (0, 0),
+                false => stuck += 1,
+            }
+        }
+        match stuck < self.checks.len() || self.awaits_report(serving, answered) {
+            true => NextRun::Again,
+            false => NextRun::Wait(None),
+        }
+    }
+
+    fn serve_share(
         &mut self,
         serving: &mut Serving<'_>,
         began: Time,
@@ -440,25 +482,54 @@ impl Reads {
             let Some(id) = self.senders.next(self.stuck == 0) else {
                 break;
             };
-            let mut queue = self.queues.remove(&id).expect("it was just found");
-            let has_worked = self.step(id.0, id.1, &mut queue, serving, &mut meter, now);
-            self.stuck = if has_worked { 0 } else { self.stuck + 1 };
-            if queue.is_empty() {
-                self.stuck = self.stuck.saturating_sub(1);
-                self.senders.remove(queue.holder, id);
-            } else {
-                self.queues.insert(id, queue);
-            }
-            if let Some(until) = meter.end_step(has_worked) {
+            let has_worked = self.step_queue(id, serving, &mut meter, now);
+            self.stuck = match has_worked {
+                true => 0,
+                false => self.stuck + usize::from(self.queues.contains_key(&id)),
+            };
+            if let Some(until) = meter.end_step(has_worked).filter(|_| id.1 & CHECKS == 0) {
                 self.kinds[id.1].paused_until = until;
             }
         }
-        // A transport may report the replies that it has sent only when it is polled again.
-        let awaits_report = serving.replies.counts.answered > answered && !self.open.is_empty();
         let has_work = self.stuck < self.queues.len();
-        match has_work || awaits_report {
+        match has_work || self.awaits_report(serving, answered) {
             true => self.share.next_turn(clock.now(), has_work),
             false => NextRun::Wait(self.wake_at),
+        }
+    }
+
+    /// Returns whether reads may be waiting for the memory of replies that were given after the first `answered`. A
+    /// transport may report the replies that it has sent only when it is polled again.
+    fn awaits_report(&self, serving: &Serving<'_>, answered: u64) -> bool {
+        serving.replies.counts.answered > answered && !self.open.is_empty()
+    }
+
+    /// Acts as [`Self::step`], and removes the queue if it is then empty.
+    fn step_queue(
+        &mut self,
+        id: QueueId,
+        serving: &mut Serving<'_>,
+        meter: &mut Meter<'_, impl Clock>,
+        now: Time,
+    ) -> bool {
+        let mut queue = self
+            .queues
+            .remove(&id)
+            .expect("only a queue that exists has a turn");
+        let has_worked = self.step(id.0, id.1, &mut queue, serving, meter, now);
+        if queue.is_empty() {
+            self.forget(queue.holder, id);
+        } else {
+            self.queues.insert(id, queue);
+        }
+        has_worked
+    }
+
+    /// Ends the turns of a queue that was removed.
+    fn forget(&mut self, holder: Option<Holder>, id: QueueId) {
+        self.senders.remove(holder, id);
+        if id.1 & CHECKS != 0 {
+            self.checks.retain(|other| *other != id);
         }
     }
 
@@ -554,7 +625,7 @@ impl Reads {
         else {
             return queue.running.pop_front();
         };
-        let is_exempt = queue.is_of_node() || kind & !READERS == 0 && queue.reply_bytes == 0;
+        let is_exempt = queue.is_of_node() || kind & (LARGE | SCANS) == 0 && queue.reply_bytes == 0;
         let denied = self.senders.denied(queue.holder, kind).replies;
         if !is_exempt && denied + bytes > limits::READ_REPLY_BYTES_MAX {
             self.kinds[kind].ran_short(now);
@@ -595,6 +666,16 @@ impl Reads {
 
     fn wake(&mut self, at: Time) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
+    }
+}
+
+/// Returns the kind of queue for a read with this cost from this holder of a certificate.
+fn kind_of(cost: QueryCost, holder: Option<Holder>) -> usize {
+    let may_write = matches!(holder, None | Some(Holder::Node(_) | Holder::Client(_)));
+    let size = LARGE * usize::from(cost.reply_bytes_max > SMALL_BYTES);
+    match cost.is_for_write && may_write {
+        true => size + CHECKS,
+        false => size + SCANS * usize::from(cost.is_scan) + READERS * usize::from(!may_write),
     }
 }
 
