@@ -62,21 +62,27 @@ pub(crate) fn check(permit: Permit) -> Box<dyn Cursor> {
 /// `done`. Returns false if the time slice is used up.
 fn check_step(slice: &mut Slice<'_>, ids: &[u128], done: &mut usize) -> bool {
     let (books, transfers) = (slice.books, &slice.books.transfers);
+    // Ids that rise with time are usually above all ids of the group, and one comparison then rules them all out.
+    let least = ids.iter().copied().min().unwrap_or(0);
+    if books.transactions.is_empty() && transfers.has_only_ids_below(least) {
+        *done += ids.len();
+        return (slice.spend)(ids.len());
+    }
     let (sieve, mut recent) = (transfers.sift_ids(ids), 0);
     for (at, &id) in ids.iter().enumerate() {
         if at.is_multiple_of(TOGETHER) {
             recent = not_in_old_history(books, &ids[at..ids.len().min(at + TOGETHER)]);
         }
         let (is_recent, sifted) = (recent >> (at % TOGETHER) & 1 == 1, sieve.of(at));
-        let is_ruled_out = is_recent
-            && sifted == Sifted::No
+        let is_in_memory = is_recent && sifted == Sifted::No;
+        let is_ruled_out = is_in_memory
             && !transfers.may_have_in_runs(id, id)
             && transfers.lacks(id, books.hasher.hash(id), sifted);
         if books.transactions.has_promised(id) || !is_ruled_out && is_used(books, id, is_recent) {
             slice.reply.extend_from_slice(&id.to_le_bytes());
         }
         *done += 1;
-        if !(slice.spend)(if is_ruled_out { PROBE } else { SEARCH }) {
+        if !(slice.spend)(if is_in_memory { PROBE } else { SEARCH }) {
             return false;
         }
     }

@@ -313,6 +313,11 @@ impl TransferTable {
         }
     }
 
+    /// Returns true if every id that was ever used, also in old history, is certainly less than this one.
+    pub(crate) fn has_only_ids_below(&self, id: u128) -> bool {
+        self.runs.surely_new(id) && id > self.rows.old().horizon.id_max.get()
+    }
+
     /// Returns false if no sorted run has an id from `least` to `most`.
     #[inline(always)]
     pub(crate) fn may_have_in_runs(&self, least: u128, most: u128) -> bool {
