@@ -144,6 +144,16 @@ impl Cluster {
         self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
     }
 
+    /// Makes the cluster's first split, without telling any coordinator.
+    pub(super) fn split_off(&mut self, ledger: u32) {
+        let mut splitter = Splitter::new(0, self.groups.len() as u64);
+        splitter.begin(ledger);
+        while splitter.is_splitting() {
+            (self.index, self.wall) = (self.index + 1, self.wall + 50_000);
+            splitter.advance(&mut self.groups, Index(self.index), self.wall);
+        }
+    }
+
     /// Applies a command to one group, without a session.
     pub(super) fn apply(&mut self, group: usize, operation: u8, payload: &[u8]) {
         self.index += 1;

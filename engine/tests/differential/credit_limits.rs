@@ -10,7 +10,7 @@ use ledger::status::CreditLimitStatus as S;
 
 use super::cluster::Cluster;
 use super::events::Events;
-use super::ids::payment;
+use super::ids::{pay, payment, with_accounts};
 
 const IDS: u64 = 30;
 
@@ -72,5 +72,23 @@ fn four_groups_judge_changes_of_credit_limits_as_one_does() {
         S::AccountNotFound,
     ] {
         assert!(seen.contains(&status.number()), "{status:?}");
+    }
+}
+
+#[test]
+fn a_client_that_has_not_heard_of_the_first_split_checks_the_id_of_its_change() {
+    for (paid, limited) in [(2, 1_u32), (1, 2)] {
+        let mut cluster = with_accounts(Cluster::new(1));
+        let mut other = cluster.another_client(8);
+        cluster.split_off(2);
+        cluster.lend(&mut other, |other| pay(other, &[&[payment(1, paid)]]));
+        let change = CreditLimit {
+            id: 1_u128.into(),
+            account_id: u128::from(10 * limited).into(),
+            ledger: limited.into(),
+            ..CreditLimit::default()
+        };
+        let results: Vec<CreateResult> = cluster.call(op::SET_CREDIT_LIMITS, &[&[change]]);
+        assert_eq!(statuses(&results), [S::IdAlreadyTaken.number()], "{paid}");
     }
 }

@@ -28,6 +28,16 @@ impl Splitter {
         }
     }
 
+    /// Begins to move a ledger to a new group.
+    pub(super) fn begin(&mut self, ledger: u32) {
+        self.directory = self.directory.with(&[ledger], None).expect("a valid split");
+        self.next_step = Some(Step::Propose);
+    }
+
+    pub(super) const fn is_splitting(&self) -> bool {
+        self.next_step.is_some()
+    }
+
     /// Sometimes begins a split, or applies the next step of the current split as the log entry with
     /// this index.
     pub(super) fn advance(&mut self, groups: &mut Vec<Sessions<Ledger>>, index: Index, time: u64) {

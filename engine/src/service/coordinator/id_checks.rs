@@ -70,10 +70,12 @@ impl ClientRequest {
     ) -> RequestStep {
         let has_limits = self.request.operation == SET_CREDIT_LIMITS;
         let has_transfers = self.request.operation == CREATE_TRANSFERS;
+        let has_several = self.directory(routing).groups() > 1;
+        // The groups of a region are never split.
+        let may_have_several = has_several || routing.remote.is_none();
         let needs_check = !writes.is_empty()
-            && self.directory(routing).groups() > 1
-            && (has_transfers && routing.unique_ids.covers(spread.events())
-                || has_limits && !spread.groups.is_empty());
+            && (has_transfers && has_several && routing.unique_ids.covers(spread.events())
+                || has_limits && may_have_several && !spread.groups.is_empty());
         if !needs_check {
             return RequestStep::Enter(Phase::Spread(spread), writes);
         }
@@ -126,6 +128,7 @@ impl IdCheck {
         let mut conflicting = Vec::new();
         match &self.round {
             Round::Claim | Round::Revoke => return (Round::Check, self.questions(groups)),
+            Round::Check if groups == 1 => {}
             Round::Check if self.has_limits => return self.limits_checked(answers, groups),
             Round::ExamineLimits => conflicting = self.limits_examined(answers, groups),
             Round::Check if answers.iter().any(|answer| id_check::is_claimed(answer)) => {

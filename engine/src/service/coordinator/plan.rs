@@ -233,9 +233,11 @@ pub(super) fn parts(
         && ledgers.remote.is_none()
         && ledgers.moved.is_empty()
         && ledgers.chains != Chains::AllTransactions;
+    // Changes of credit limits are checked even in one group; see `id_checks::credit_limits`.
+    let goes_unchecked = once::once(operation).is_some() && operation != inner::SET_CREDIT_LIMITS;
     let batches = || Batches::parse(body, shape.event_bytes).expect("it was not objected to");
     match operation {
-        _ if is_one_group && once::once(operation).is_some() => {
+        _ if is_one_group && goes_unchecked => {
             let planned = PlannedRequest {
                 group: 0,
                 operation: once(operation),

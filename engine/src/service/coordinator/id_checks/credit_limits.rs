@@ -10,6 +10,9 @@
 //!   parts of the same size. Its id is set to 0 to make it fail, and the coordinator then substitutes the right status.
 //! - If an open transaction holds one of a part's ids, the part gives up its claim, and is returned to the client
 //!   unexecuted.
+//! - A coordinator that knows of only one group claims and checks too, and so learns of the cluster's first split. The
+//!   group cannot refuse unclaimed changes as it refuses unclaimed transfers, because clients of release 0.1.3 make no
+//!   claims and would repeat such a change for ever.
 
 use bytes::Bytes;
 use ledger::credit_limit::CreditLimit;
