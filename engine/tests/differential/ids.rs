@@ -208,6 +208,30 @@ fn a_malformed_account_that_repeats_an_id_of_its_request_is_compared_with_the_fi
 }
 
 #[test]
+fn a_retry_refuses_a_malformed_account_as_before_although_its_request_has_created_the_id() {
+    let statuses = |all: Vec<CreateResult>| Vec::from_iter(all.iter().map(|one| one.status.get()));
+    // With eight more accounts, the request first runs as one transaction.
+    for (first, second, more) in [(1, 1, 0), (1, 2, 0), (0, 2, 0), (1, 1, 8), (1, 2, 8)] {
+        let malformed = Account::new(7, first, 0);
+        let mut accounts = vec![malformed, Account::new(7, second, 1), malformed, malformed];
+        accounts.extend((0..more).map(|at| Account::new(100 + at, second, 1)));
+        let [one, three] = [1, 3].map(|groups| {
+            let mut cluster = Cluster::new(groups);
+            let answer = statuses(cluster.call(op::CREATE_ACCOUNTS, &[&accounts]));
+            cluster.restart_coordinator();
+            let again = cluster.repeat(op::CREATE_ACCOUNTS, &[&accounts]);
+            assert_eq!(
+                again.map(statuses),
+                Some(answer.clone()),
+                "{groups}: {accounts:?}"
+            );
+            answer
+        });
+        assert_eq!(one, three, "{accounts:?}");
+    }
+}
+
+#[test]
 fn one_group_gets_only_the_write() {
     let mut cluster = with_accounts(Cluster::new(1));
     let before = cluster.messages;

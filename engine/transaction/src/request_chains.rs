@@ -4,10 +4,12 @@
 //! attempt*. A chain therefore has no allocation of its own, and its transaction number is computed
 //! only if it runs alone.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::slice;
 
+use ledger::account::Account;
 use ledger::pieces::is_piece;
 use ledger::transaction::Context;
 use ledger::transfer::{Transfer, TransferFlags};
@@ -57,6 +59,16 @@ impl ChainSpan {
     fn local(&self, group: u64) -> Option<u64> {
         let home = self.across.map_or(0, |across| across.home);
         (address::cluster(group) == home).then_some(address::group(group))
+    }
+
+    /// Returns the id of the chain's first account, if that account is malformed.
+    fn malformed_id(&self, events: &[Transfer]) -> Option<u128> {
+        let own = &events[self.events.clone()];
+        let first = own
+            .iter()
+            .find(|event| self.has_accounts && !is_piece(event))?;
+        let account: &Account = zerocopy::transmute_ref!(first);
+        account.flaw().and(mentions(first, true).next())
     }
 
     /// Moves each local event that repeats or resolves the id of an earlier one to that event's group, which alone can
@@ -150,13 +162,29 @@ impl RequestEvents {
 
     /// Returns a transaction for each chain.
     pub(crate) fn attempts(&self, chains: &[ChainSpan]) -> Vec<CommitAttempt> {
+        let ids = self.events.iter().map(|event| event.id.get());
+        let positions = LazyCell::new(|| BTreeSet::from_iter(ids.zip(0_usize..)));
         let attempt = |chain: &ChainSpan| {
             let (Range { start, end }, intents) = (chain.events.clone(), self.intent_state(chain));
             let groups =
                 &self.groups_in(self.routing)[start..end - usize::from(intents.is_open_ended)];
             let events = self.events[start..end].to_vec();
+            let comes_later = |id| {
+                positions
+                    .range((id, end)..(id, usize::MAX))
+                    .next()
+                    .is_some()
+            };
+            let needs_record = chain.malformed_id(&self.events).is_some_and(comes_later);
+            // A group refuses a malformed account without a record if the fingerprint is the hash of the group's own
+            // events. With any other fingerprint, it treats them as one part of a chain, and records the outcome.
+            let fingerprint = match numbers::fingerprint_of(&events) {
+                hash if needs_record => hash.wrapping_add(1).max(1),
+                hash => hash,
+            };
             let intents = IntentState {
-                fingerprint: numbers::fingerprint_of(&events),
+                fingerprint,
+                needs_record,
                 ..intents
             };
             let mut attempt =

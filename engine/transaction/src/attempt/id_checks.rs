@@ -269,14 +269,15 @@ impl CommitAttempt {
     ///
     /// If another group has that id, the chain fails at once, without a transaction record. That is safe, because no
     /// attempt can have committed the chain, or ever will. A record is still needed if a later chain of the request may
-    /// create that account, because a retry must get the first answer again. A malformed chain within one group never
-    /// gets a record, so it is always checked here.
+    /// create that account, because a retry must get the first answer again. Any other malformed chain within one group
+    /// gets no record, so it is always checked here.
     fn screened(&self) -> Option<Place> {
         let first = self.owner_from(0);
         let account: &Account = zerocopy::transmute_ref!(&self.events[first]);
         let is_usual = account.timestamp == 0 && !account.flags().has(AccountFlags::IMPORTED);
         let group = address::group(self.parts[self.home_part].group);
-        let gets_record = account.flaw().is_none() || self.parts.len() > 1;
+        let gets_record =
+            account.flaw().is_none() || self.parts.len() > 1 || self.intents.needs_record;
         let needs_record = self.imports() || self.is_outdated() || self.shares_ids() && gets_record;
         (is_usual && !needs_record).then_some((first, group))
     }

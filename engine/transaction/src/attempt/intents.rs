@@ -38,6 +38,9 @@ pub(crate) struct IntentState {
     /// True if the request mentions one of the chain's ids in several groups. The chain then runs alone, because its id
     /// check must see the outcomes of all earlier chains, and of no later chain.
     pub(crate) shares_ids: bool,
+    /// True if the chain's first account is malformed, and a later chain of the request has the same id. The refusal
+    /// must then be recorded, because a retry would find that the id exists.
+    pub(crate) needs_record: bool,
     /// True if the events are those of all chains of the request.
     pub(crate) is_combined: bool,
     /// True if the deciding group is asked only after all others have answered, so that it can post
