@@ -52,7 +52,7 @@ pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The byte limit of one read queue, which applies separately to its requests and to its replies.
 ///
 /// At the limit, further requests are answered with "busy", and further replies are not begun yet. A connection has
-/// four queues: lookups and scans, each with small and with large replies.
+/// six queues: lookups, scans and checks for writes, each with small and with large replies.
 pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The maximum bytes of the requests in all of a core's read queues of one kind. Clients that share a certificate get
