@@ -242,7 +242,7 @@ pub(crate) struct IdRuns {
     runs: [IdRun; RUNS],
     /// The largest id that was ever recorded, including out-of-order ids.
     highest: u128,
-    /// The number of out-of-order ids since a run last accepted an id.
+    /// The number of out-of-order ids since a run last accepted an id, or since the ids were last judged to be random.
     strays: usize,
     /// The number of those out-of-order ids that were smaller than their predecessor. A high count
     /// indicates random ids.
@@ -312,7 +312,7 @@ impl IdRuns {
         let run = &mut self.runs[self.current % RUNS];
         if run.last < id && id <= self.nearest_until && id <= run.reach() {
             run.push(id, row);
-            self.strays = 0;
+            self.note_accepted();
             return Recorded::InRun;
         }
         self.record_elsewhere(id, row)
@@ -336,7 +336,8 @@ impl IdRuns {
             run.samples.push(id(index));
         }
         run.rows.extend(first..first + count as u64);
-        (run.last, self.highest, self.strays) = (last, self.highest.max(last), 0);
+        (run.last, self.highest) = (last, self.highest.max(last));
+        self.note_accepted();
         true
     }
 
@@ -361,11 +362,18 @@ impl IdRuns {
                     .map(|run| run.last)
                     .filter(|last| *last > id);
                 (self.current, self.nearest_until) = (index, above.min().unwrap_or(u128::MAX));
-                self.strays = 0;
+                self.note_accepted();
                 Recorded::InRun
             }
             None => self.count_stray(id),
         }
+    }
+
+    /// Restarts the count of out-of-order ids, unless the ids look random. That judgment is reviewed only when the
+    /// count is full, so one growing run would otherwise deny a run to every lagging client for ever.
+    #[inline(always)]
+    fn note_accepted(&mut self) {
+        self.strays *= usize::from(self.is_scattered);
     }
 
     #[inline(always)]
@@ -377,7 +385,7 @@ impl IdRuns {
         Recorded::Stray
     }
 
-    /// Returns whether enough consecutive ids were out of order for [`Self::dissolve`] to act.
+    /// Returns whether enough ids were out of order for [`Self::dissolve`] to act.
     #[inline(always)]
     pub(crate) const fn is_stuck(&self) -> bool {
         self.strays >= STRAYS_MAX

@@ -135,6 +135,17 @@ fn scattered_ids_after_a_long_run_are_not_searched_in_it() {
 }
 
 #[test]
+fn a_lagging_client_gets_a_run_again_after_scattered_ids_although_another_run_grows() {
+    let mut runs = IdRuns::new();
+    live(&mut runs, (1..10_000).chain(random(100_000)), 0);
+    assert!(runs.is_scattered);
+    let batch = |first: u128| (0..100).map(move |n| first + 2 * n);
+    let firsts = (0..500).flat_map(|round| [20_000, 19_001].map(|first| first + 200 * round));
+    let strays = live(&mut runs, firsts.flat_map(batch), 110_000);
+    assert!(strays <= 2 * STRAYS_MAX, "{strays}");
+}
+
+#[test]
 fn rising_ids_that_jump_more_often_than_there_are_runs_are_no_strays() {
     let ids = (1..=10).flat_map(|jump| (0..5_000).map(move |n| (jump << 80) + n));
     let ids = Vec::from_iter(ids);
