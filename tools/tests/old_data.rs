@@ -137,8 +137,7 @@ const NAME: [u8; 16] = *b"Erika-Mustermann";
 
 /// Starts a cluster at format level 6, gives an account of group 0 a description, raises the level, and erases the
 /// description.
-fn erase_after_the_upgrade(name: &str, flags: &str) -> Fixture {
-    let mut fixture = Fixture::unpack("7cfc63dd", name);
+fn erase_after_the_upgrade(mut fixture: Fixture, flags: &str) -> Fixture {
     fixture.start_all(&format!("--cold-compression none --take-over {flags}"));
     let shell = fixture.cluster.remote();
     shell.await_health();
@@ -154,7 +153,8 @@ fn erase_after_the_upgrade(name: &str, flags: &str) -> Fixture {
 /// Erases a description that was written at format level 6, in a cluster without a store. Checks that the archived log
 /// loses nothing but that text.
 fn blank_an_archive() -> Fixture {
-    let fixture = erase_after_the_upgrade("tiers", "--log-archive-max 1GiB");
+    let fixture = Fixture::unpack("7cfc63dd", "tiers");
+    let fixture = erase_after_the_upgrade(fixture, "--log-archive-max 1GiB");
     let mut client = fixture.cluster.client(2);
     let has = |payload: &[u8], bytes: &[u8]| memchr::memmem::find(payload, bytes).is_some();
     let entries = eventually(|| {
@@ -187,11 +187,15 @@ fn a_log_archive_keeps_its_entries_without_an_erased_text_of_level_6() {
     blank_an_archive();
 }
 
-#[test]
-#[ignore = "slow"]
-fn the_backup_in_a_later_store_replays_no_blanked_entry() {
-    let mut fixture = blank_an_archive();
+/// Gives a store to a cluster that has blanked an entry, and checks the backup in that store.
+fn add_the_store(fixture: &mut Fixture) {
+    let restore_points = fixture.cluster.path("store/v2/moments");
+    let earlier = files_below(&restore_points);
     fixture.start_all("--cold @store --take-over");
+    // The backup begins with a snapshot, and cannot restore a transfer that is booked before that.
+    until("the store has a new restore point", || {
+        (files_below(&restore_points).iter()).any(|path| !earlier.contains(path))
+    });
     let written = fixture.write_on();
     fixture.check_restore(Some(written), "");
     fixture.cluster.kill_all();
@@ -200,10 +204,38 @@ fn the_backup_in_a_later_store_replays_no_blanked_entry() {
 
 #[test]
 #[ignore = "slow"]
+fn the_backup_in_a_later_store_replays_no_blanked_entry() {
+    add_the_store(&mut blank_an_archive());
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_backup_in_a_former_store_replays_no_blanked_entry() {
+    let fixture = Fixture::unpack("7cfc63dd", "store");
+    let folders = Vec::from_iter((0..3).map(|node| fixture.cluster.folder_of(node)));
+    for folder in &folders {
+        // A node that remembers its store refuses to start without it.
+        fs::remove_file(folder.join("cold-store")).expect("the release wrote it");
+    }
+    let mut fixture = erase_after_the_upgrade(fixture, "--log-archive-max 1GiB");
+    let without_store = fixture.write_on();
+    until("no node has the text", || {
+        !folders.iter().any(|folder| has_bytes(folder, &[NAME]))
+    });
+    add_the_store(&mut fixture);
+    // The only snapshots before this time precede the blanked entry, so the backup must not offer the time.
+    let address = fixture.cluster.address(0);
+    let node = format!("--data-dir restored --cluster 6 --node 1 --nodes 1={address}");
+    let restore = format!("backup restore {node} --store @store --at={without_store}");
+    fixture.cluster.local().ends(&restore, 1, &["E6202"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_backup_begins_after_an_erased_text_of_level_6() {
     let often = "--cold-every 200ms --cold-chores-every 200ms --cold-grace 2s";
     let flags = format!("--cold @store {often} --cold-retention expire:4s");
-    let mut fixture = erase_after_the_upgrade("store", &flags);
+    let mut fixture = erase_after_the_upgrade(Fixture::unpack("7cfc63dd", "store"), &flags);
     let store = fixture.cluster.path("store");
     until("the backup is redacted", || {
         store.join("v2/0000000000000000/redactions").exists()
