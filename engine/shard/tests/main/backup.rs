@@ -289,18 +289,23 @@ fn a_lagging_node_keeps_the_entries_that_only_the_former_store_has() {
 /// Returns a copy of a sealed segment in which the entries with these indexes are flagged as blanked. All entries
 /// after `former` get a format level that has plaintext.
 fn with_blanks(file: &[u8], former: u64, indexes: &[u64]) -> Vec<u8> {
-    let segment = SegmentReader::open(file).unwrap();
-    let mut writer = SegmentWriter::new(segment.spec().clone(), segment.first()).unwrap();
+    let segment = SegmentReader::open(file).expect("a segment");
+    let mut writer =
+        SegmentWriter::new(segment.spec().clone(), segment.first()).expect("its own settings");
     let mut copy = Vec::new();
     for mut entry in segment.entries(0).map(Result::unwrap) {
         if entry.index > former {
-            let head = EntryHead::parse(&entry.head).unwrap().at_level(6);
+            let head = EntryHead::parse(&entry.head).expect("a head").at_level(6);
             let head = head.blanked(indexes.contains(&entry.index));
             entry.head = head.as_bytes().to_vec();
         }
-        while writer.append(&entry.borrow(), 1 << 20, &mut copy).unwrap() == Taken::Part {}
+        while writer
+            .append(&entry.borrow(), 1 << 20, &mut copy)
+            .expect("it fits")
+            == Taken::Part
+        {}
     }
-    while !writer.finish(1 << 20, &mut copy).unwrap() {}
+    while !writer.finish(1 << 20, &mut copy).expect("it fits") {}
     copy
 }
 
