@@ -3,7 +3,6 @@
 
 use journal::tiering::MOVE_HORIZON;
 use machine::levels::LEVEL_MAX;
-use machine::state_machine::StateMachine;
 use zerocopy::IntoBytes;
 
 use super::{WINDOW, Window};
