@@ -162,7 +162,8 @@ pub struct Options {
     /// With 0, the log is truncated only when an attachment (data stored with an account or a transfer) must be erased.
     pub image_after_bytes: ByteSize,
     /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
-    /// snapshots cover are truncated. The value is capped at half of `log_max`.
+    /// snapshots cover are truncated. With an object store, a core keeps at least 32 KiB for each of its groups. The
+    /// value is capped at half of `log_max`.
     pub log_keep_bytes: ByteSize,
     /// The rate limit, in bytes per second and core, for sending and fetching snapshots when a
     /// replica needs one. 0 means unlimited.

@@ -6,6 +6,7 @@ use wal::archive::{Archive, Completion, Name};
 use wal::marks::PeerMark;
 use wal::{Device, Lsn, Wal};
 
+use crate::limits;
 use crate::setup::Setup;
 
 /// The result of a log read.
@@ -16,6 +17,8 @@ pub(crate) struct Io<D: Device, T> {
     pub(crate) wal: Wal<D>,
     pub(crate) archive: Box<dyn Archive>,
     pub(crate) transport: T,
+    /// True if the groups get receipts for their uploads to an object store.
+    pub(crate) has_store: bool,
     /// The number of file deletions that are in progress.
     pub(crate) removing: usize,
     /// A scratch buffer that is reused whenever the archive is polled.
@@ -28,6 +31,7 @@ impl<D: Device, T> Io<D, T> {
             wal,
             archive,
             transport,
+            has_store: false,
             removing: 0,
             completions: Vec::new(),
         }
@@ -50,9 +54,14 @@ impl<D: Device, T> Io<D, T> {
     }
 
     /// Returns the number of segments that the log may have before truncation begins.
+    ///
+    /// They must hold a receipt for every group. A receipt is uploaded before it is truncated, and that upload adds
+    /// another receipt. In a shorter log, the receipts of idle groups would push each other out for ever.
     pub(crate) fn segments_kept(&self, setup: &Setup) -> usize {
-        let most = self.wal.segments().1;
-        let keep = usize::try_from(setup.retention.log_bytes / self.wal.segment_bytes());
+        let (most, segment_bytes) = (self.wal.segments().1, self.wal.segment_bytes());
+        let receipts = setup.groups.div_ceil(setup.cores.into()) * u64::from(self.has_store);
+        let of_receipts = (receipts * limits::RECEIPT_LOG_BYTES).div_ceil(segment_bytes);
+        let keep = usize::try_from(of_receipts.max(setup.retention.log_bytes / segment_bytes));
         keep.unwrap_or(usize::MAX).min(most / 2).max(1)
     }
 

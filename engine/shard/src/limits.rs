@@ -260,6 +260,10 @@ pub(crate) const UPLOADS_MAX: usize = 4;
 /// many nanoseconds.
 pub(crate) const ROOM_PATIENCE_NS: u64 = 5_000_000_000;
 
+/// The bytes of log that are allowed for one upload receipt. The entry, its commit and the truncation before it can each
+/// take a page, and so can the end marker after each of them.
+pub(crate) const RECEIPT_LOG_BYTES: u64 = 32 << 10;
+
 /// The pause before a failed upload to the object store is retried, in nanoseconds.
 pub const STORE_RETRY_NS: u64 = 2_000_000_000;
 

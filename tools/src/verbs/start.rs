@@ -115,7 +115,7 @@ pub(crate) struct Arguments {
     pub(crate) snapshot_after: Option<ByteSize>,
 
     /// Amount of log that one core keeps for lagging replicas; at most half of --log-max is used
-    /// for this [default: 8GiB]
+    /// for this, and with --cold at least 32KiB for each group [default: 8GiB]
     #[arg(long, value_name = "SIZE")]
     pub(crate) log_keep: Option<ByteSize>,
 

@@ -57,6 +57,7 @@ impl<D: Device, T> Shard<D, T> {
     /// Sets the client of the object store to which this node uploads the sealed segments of the
     /// groups that it leads.
     pub fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
+        self.io.has_store = true;
         self.background.archived_log.set_store_client(store_client);
     }
 }

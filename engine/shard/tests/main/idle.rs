@@ -102,3 +102,19 @@ fn the_logs_of_an_idle_cluster_stop_growing_even_if_its_backup_stands_still() {
         assert_eq!(vault.states().is_empty(), lacks_snapshot, "{stall}");
     }
 }
+
+#[test]
+fn the_receipts_of_many_idle_groups_do_not_push_each_other_out_of_a_short_log() {
+    const GROUPS: u64 = 96;
+    let vault = Vault::default();
+    let mut terms = SMALL;
+    (terms.retention.log_bytes, terms.segments_max) = (terms.segment_bytes, 32);
+    let mut world = World::retention(1, GROUPS, terms, Some(TINY), Some(vault.clone()));
+    (0..GROUPS).for_each(|group| world.add(group, b"first"));
+    (0..150).for_each(|number| world.add(1, &payload(number, 30_000)));
+    world.run_for(20 * SECOND);
+    assert!((0..GROUPS).all(|group| !vault.files(group).is_empty()));
+    let settled = (applied(&world), vault.steps());
+    world.run_for(20 * SECOND);
+    assert_eq!((applied(&world), vault.steps()), settled);
+}
