@@ -670,7 +670,7 @@ fn a_check_of_ids_counts_as_part_of_a_write_only_for_a_caller_who_may_write() {
         ("client/b", CHECK_TRANSFER_IDS, false),
         ("client/b", EXAMINE_TRANSFERS, false),
         ("client/unlisted", CHECK_TRANSFER_IDS, false),
-        ("local", CHECK_ACCOUNT_IDS, true),
+        ("client/a", EXAMINE_TRANSFERS, true),
     ] {
         let read = Caller::new(client)
             .expect("a name")
