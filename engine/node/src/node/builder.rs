@@ -210,10 +210,9 @@ impl NodeBuilder {
     ) -> Result<Node, EngineError> {
         let node_founding = self.prepare(name)?;
         let all = self.with_changed_cores()?;
+        let writer = all.start_notices()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
-        let (on_event, wording) = (monitor.map(Monitor::on_event), all.application.wording());
-        let writer = NoticeWriter::start_for(on_event, wording).map_err(failed)?;
         let (notices, splits) = (writer.notices(), NodeSplits::default());
         let (layout, newest_time) = (Folder::peek(dir, options.cluster)?, Arc::default());
         let archive_threads = archive_threads(layout.cores)?;
@@ -273,6 +272,11 @@ impl NodeBuilder {
         node.expected_store = offload_threads.first().map(OffloadThread::expectation);
         node.expected_founding = node_founding.expected();
         Ok(node)
+    }
+
+    fn start_notices(&self) -> Result<NoticeWriter, EngineError> {
+        let on_event = self.monitor.as_ref().map(Monitor::on_event);
+        NoticeWriter::start_for(on_event, self.application.wording()).map_err(failed)
     }
 }
 
