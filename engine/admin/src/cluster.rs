@@ -180,9 +180,11 @@ impl Cluster {
             all.push(Obstacle::of("not every replica can write yet"));
         }
         if all.is_empty() {
-            let summaries = self.nodes.iter().flat_map(|node| &node.summary);
-            let unready = summaries.filter(|summary| !summary.ready);
-            all.extend(unready.map(|one| Obstacle::of(&format!("node {} is not ready", one.node))));
+            // The summary of a node that has just started does not have the node's number yet.
+            let is_unready = |node: &&Node| node.summary.as_ref().is_some_and(|it| !it.ready);
+            for Node { address, .. } in self.nodes.iter().filter(is_unready) {
+                all.push(Obstacle::of(&format!("the node at {address} is not ready")));
+            }
         }
         all
     }
