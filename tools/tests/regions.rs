@@ -82,6 +82,52 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
 }
 
 #[test]
+fn a_payment_cannot_use_an_id_that_another_group_of_the_payee_has_used() {
+    for groups in [2, 1] {
+        let plan = Plan {
+            groups,
+            ..Plan::SMALL
+        };
+        let mut bank = Bank::open(plan, &[("de", 49), ("us", 1)], &[]);
+        let (mut de, mut us) = (bank.client(0), bank.client(1));
+        let sent = pays(&mut bank, &mut us, 1, 0, &mut 0);
+        let other = bank.regions[0].ledger() + 1;
+        let accounts = [20, 21].map(|id| account(id, other));
+        assert_eq!(de.create_accounts(&accounts), [CREATED; 2]);
+        if groups == 1 {
+            // The command is refused until the regions have exchanged their reports.
+            let split = format!("cluster split --ledgers {other}");
+            bank.remote(0).until(&split, |is_done, _| is_done);
+        }
+        let [booked, spent, mut failing, new] =
+            [100, 101, 102, 103].map(|id| bank.payment(id, 1, &[0], 5));
+        failing[1].credit_account_id.set(99);
+        let with_id_of = |payment: &[Transfer], to| transfer(payment[1].id.get(), other, 20, to);
+        let earlier = [
+            with_id_of(&booked, 21),
+            with_id_of(&spent, 99),
+            with_id_of(&failing, 21),
+        ];
+        let missing = Status::CreditAccountNotFound.number();
+        assert_eq!(de.create_transfers(&earlier), [CREATED, missing, CREATED]);
+
+        let differs = Status::ExistsWithDifferentDebitAccountId.number();
+        let failed = Status::IdAlreadyFailed.number();
+        for (payment, status) in [(&booked, differs), (&spent, failed), (&failing, differs)] {
+            assert_eq!(us.create_transfers(payment), [LINKED_FAILED, status]);
+        }
+        assert_eq!(us.create_transfers(&new), [CREATED; 2]);
+        let exists = Status::Exists.number();
+        assert_eq!(us.create_transfers(&new), [exists, LINKED_FAILED]);
+        assert_eq!(de.create_transfers(&[with_id_of(&new, 21)]), [differs]);
+        assert_eq!(bank.check(&[sent, vec![spent, new]].concat()), 2);
+
+        bank.remote(0).text("cluster unique-ids --only names");
+        assert_eq!(us.create_transfers(&booked), [CREATED; 2]);
+    }
+}
+
+#[test]
 fn a_region_that_was_started_without_its_map_is_not_split() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let mut de = bank.client(0);

@@ -37,7 +37,7 @@ const WAIT_NS: u64 = 1_000_000_000;
 const VOTES_MAX: usize = 1 << 16;
 
 /// The statuses in a vote. `YES` posts the payment and `OBJECTS` fails it. Any other status means that
-/// the payee's group has not reserved for this decider.
+/// the payment needs another attempt.
 const YES: u32 = 0;
 const OBJECTS: u32 = 1;
 const UNDECIDED: u32 = 2;
@@ -129,6 +129,8 @@ fn status_of(head: &Reserve, answer: &Answer) -> u32 {
         // The group obeys only the deciding group that it has recorded. If another coordinator has made it record a
         // different decider, the vote must not be yes.
         (Some(State::Reserved), _) if answer.first_group != head.first_group => UNDECIDED,
+        // The payment has met another transaction with one of its ids. Later chains must wait for its next attempt.
+        (Some(State::Reserved), RESTARTED) => UNDECIDED,
         (Some(State::Reserved), _) if is_planted(Mutant::ObjectionVotesYes) => YES,
         (Some(State::Reserved), 0) => YES,
         (Some(State::Reserved | State::Refused), status) if status != NUMBER_TAKEN => OBJECTS,

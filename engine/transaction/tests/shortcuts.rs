@@ -1,8 +1,8 @@
 //! Tests payments whose payee votes straight to the decision cluster, with real ledgers.
 
-use ledger::instruction::operation::RESOLVE;
+use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::status::CreateTransferStatus as S;
-use ledger::transaction::{Resolve, State};
+use ledger::transaction::{Answer, RESTARTED, Resolve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use transaction::routes::{Route, Routes};
 use transaction::sequence::{Across, Chain, IntentCoordinator, Member};
@@ -28,6 +28,8 @@ struct Bank {
     now: u64,
     /// The number of rounds that have waited for another region.
     trips: usize,
+    /// True if the payee's port finds that another group's intent has an id of the next payment.
+    has_rival: bool,
 }
 
 impl Bank {
@@ -39,12 +41,19 @@ impl Bank {
             ballots: BallotBox::default(),
             now: 0,
             trips: 0,
+            has_rival: false,
         }
     }
 
     /// Delivers a request of the payer's region with the votes that it causes, and returns the answer.
     fn deliver(&mut self, request: &Ask) -> Vec<u8> {
-        let reply = self.world.execute_from(1, request);
+        let mut reply = self.world.execute_from(1, request);
+        if (request.group, request.operation) == (PAYEE, RESERVE)
+            && std::mem::take(&mut self.has_rival)
+        {
+            let (first, _) = Answer::mut_from_prefix(&mut reply).expect("an answer");
+            first.status.set(RESTARTED);
+        }
         for vote in votes::cast(request.group, request.operation, &request.body, &reply) {
             assert_eq!((request.group, vote.group), (PAYEE, DECIDER));
             assert!(self.ballots.count(2, vote.operation, &vote.body, self.now));
@@ -134,6 +143,24 @@ fn posts_and_refusals_wait_for_other_regions_once_instead_of_twice() {
             statuses(&again),
             [[S::LinkedEventFailed, S::IdAlreadyFailed]]
         );
+    }
+}
+
+#[test]
+fn a_payment_that_loses_a_race_for_its_id_pauses_and_is_not_overtaken() {
+    let payments = [payment(1, 5), payment(3, 5)];
+    for is_shortcut in [true, false] {
+        let (mut bank, mut sequence) = (Bank::new(), coordinator(&payments, is_shortcut));
+        let mut pause_ns = 0;
+        bank.has_rival = true;
+        while bank.round(&mut sequence) {
+            pause_ns += sequence.pause_ns();
+            let [first, second] = [0, 1].map(|at| bank.world.has_transfer(&payments[at][0]));
+            assert!(first || !second);
+        }
+        assert_eq!(statuses(&sequence), [CREATED, CREATED]);
+        assert!(pause_ns > 0);
+        assert!((payments.concat().iter()).all(|one| bank.world.has_transfer(one)));
     }
 }
 

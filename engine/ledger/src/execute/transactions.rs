@@ -101,7 +101,7 @@ impl Transacting<'_> {
         let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
         self.is_queued |= answer.state == State::Busy as u32
             || may_restart && self.books.features.ordered_restarts;
-        if answer.state == State::Reserved as u32 && head.context().has(Context::AT_HOME) {
+        if answer.state == State::Reserved as u32 && has_intent {
             answer.skipped.set(self.books.siblings());
         }
         answer

@@ -510,7 +510,8 @@ const _: () = assert!(size_of::<OpenTransaction>() == 32);
 
 /// The value of [`Answer::skipped`] for a prepared transaction in a group that has taken part in a split.
 ///
-/// It tells a coordinator that knows of only one group that there are others, in which the ids must be checked too.
+/// It tells a coordinator or a peering port that knows of only one group that there are others, in which the ids must
+/// be checked too.
 pub const HAS_SIBLINGS: u32 = 1;
 
 /// The value of [`Resolve::posts`] that only returns the state and changes nothing.

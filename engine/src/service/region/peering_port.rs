@@ -7,6 +7,7 @@
 //! - One thread handles all connections. Waiting requests for one group are sent together.
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
 //!   reached here.
+//! - A payment is confirmed only after the cluster's other groups have been asked about its ids.
 //! - A `resolve` without transactions requests the region's [report](super::bank).
 //! - The port of a payee's region may also send [votes](transaction::votes) directly to the decision
 //!   cluster, which is called the *shortcut*. The decision cluster's port then holds the payment's
@@ -19,6 +20,7 @@ mod queue;
 mod rates;
 pub mod service;
 mod shares;
+mod unique_ids;
 mod vote_senders;
 
 use std::io;

@@ -199,6 +199,9 @@ impl CommitAttempt {
             .filter(|part| part.is_held && part.is_remote);
         let is_held = held.clone().next().is_some();
         let is_queued = is_held && held.all(|part| part.is_queued);
+        // A peering port restarts a payment if a transaction in another of its groups has one of the ids.
+        let has_met_rival =
+            |part: &Part| part.is_remote && matches!(part.failed_event(), Some((_, RESTARTED)));
         let longest = match is_held && !is_planted(Mutant::RegionsRestartTogether) {
             // The chain must retry before it loses its position in the account's wait queue.
             true if is_queued => {
@@ -206,6 +209,7 @@ impl CommitAttempt {
                 ((1 + trips) * IN_QUEUE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
             }
             true => BACKOFF_NS_MAX,
+            false if self.parts.iter().any(has_met_rival) => BACKOFF_NS_MAX,
             false if self.checks.has_raced => RACE_BACKOFF_NS_MAX,
             false => return 0,
         };

@@ -18,6 +18,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::background::Calls;
 use crate::service::region::peering_port::shares::Shares;
+use crate::service::region::peering_port::unique_ids;
 
 /// The pause before a decision cluster tries again to create its accounts.
 const RETRY_NS: u64 = 200_000_000;
@@ -68,7 +69,7 @@ pub(super) async fn create_accounts(calls: &Calls, map: &Regions) {
 impl<C> Forwarder<C> {
     /// Combines requests for one group into one request with this operation, and sends it.
     pub(super) async fn forward(&self, operation: u8, mut together: Vec<PeeringRequest<C>>) {
-        let head = together[0].head;
+        let (head, decides) = (together[0].head, together[0].decides);
         for (cluster, events) in reservations(&together) {
             if let Err(status) = self.take_share(head.group, cluster, events).await {
                 let refused = together.extract_if(.., |request| request.cluster == cluster);
@@ -99,6 +100,9 @@ impl<C> Forwarder<C> {
                     .as_bytes()
                     .repeat(body.len() / size_of::<Resolve>())
                     .into())
+            }
+            Ok(reply) if operation == operation::RESERVE && !decides => {
+                unique_ids::check(&self.calls, head.group, &body, reply).await
             }
             answered => answered,
         };
