@@ -263,7 +263,10 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     // id in another group's ledger, only the final comparison of balances detects it.
     cluster.remote().text("cluster unique-ids --only names");
     for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
-        results_of(client.create_transfers(&[transfer(id, 1, 1, 2)]));
+        until("the client has learnt of the setting", || {
+            let results = results_of(client.create_transfers(&[transfer(id, 1, 1, 2)]));
+            results[0].status.get() == CreateTransferStatus::Created.number()
+        });
         let differs = document_of(&mut import(&source, &addresses, &[]));
         assert_eq!(differs["error"]["code"], code, "{differs}");
         assert!(differs.to_string().contains(cause), "{differs}");
