@@ -1,5 +1,6 @@
 //! Tests the guarantees that hold on every device: io_uring, threads and memory.
 
+use wal::cipher::log::OVERHEAD_BYTES;
 use wal::device::memory::MemoryDisk;
 use wal::{AppendError, Kind, Lsn, ReadError};
 
@@ -82,16 +83,17 @@ fn an_empty_log_opens_again_and_again(disk: &impl Disk) {
 
 fn largest_and_too_large_records(disk: &impl Disk) {
     let mut opened = open(disk);
-    let most = options().payload_bytes_max();
+    let too_large = Made::entry(1, 1, 1, options().block_bytes_max);
+    let error = opened.wal.append(&too_large.record());
+    let Err(AppendError::TooLarge { most, .. }) = error else {
+        panic!("{error:?}");
+    };
+    // An encrypted log has less room for the payload.
+    let lacking = options().payload_bytes_max() - most;
+    assert!([0, OVERHEAD_BYTES].contains(&lacking), "{lacking}");
     let mut largest = Made::entry(1, 1, 1, most);
     largest.head = vec![9; wal::HEAD_BYTES_MAX];
     put(&mut opened.wal, &largest);
-    let too_large = Made::entry(1, 2, 1, options().block_bytes_max);
-    let error = opened.wal.append(&too_large.record());
-    assert!(
-        matches!(error, Err(AppendError::TooLarge { .. })),
-        "{error:?}"
-    );
     let mut long_head = Made::entry(1, 2, 1, 1);
     long_head.head = vec![0; wal::HEAD_BYTES_MAX + 1];
     let error = opened.wal.append(&long_head.record());
