@@ -313,6 +313,15 @@ mod tests {
     }
 
     #[test]
+    fn an_older_watermark_does_not_cancel_the_end_that_an_accepted_loss_has_recorded() {
+        let mut group = read(&[Ok((9, 3))]);
+        (group.hard_state.damage, group.recorded_end) = (Damage::Entries, Some(id(69, 3)));
+        group.compare(Some(&GroupMark::default()), false);
+        assert_eq!(group.damage, Damage::Entries);
+        assert_eq!(group.lost_end(), Some(id(69, 3)));
+    }
+
+    #[test]
     fn a_snapshot_of_its_own_behind_a_state_from_a_peer_is_no_loss() {
         let watermark = GroupMark {
             term: 3,

@@ -84,7 +84,9 @@ impl Recovering {
             self.damage = worse(self.damage, marked);
             return;
         }
-        self.end_at(stood);
+        // A watermark is stored only after the write, so the log may have a newer hard state. After an accepted loss,
+        // that hard state names the end of the surviving log, which lies beyond everything that this replica had.
+        self.end_at(stood.max(self.recorded_end.unwrap_or_default()));
     }
 
     /// Returns whether a watermark, even an outdated one, proves that the log has lost every hard state. `is_later`
