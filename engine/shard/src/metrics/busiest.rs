@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use self::sketch::Sketch;
 
 /// The number of samples that a core aims at in each period, and the length of a period in nanoseconds.
-const SAMPLES: u64 = 64;
+const SAMPLES: u64 = 16;
 const PERIOD_NS: u64 = 125_000_000;
 /// The number of samples after which the sampling stride is increased early, so that a burst stays
 /// cheap.
@@ -346,7 +346,7 @@ mod tests {
         let (mut busiest, mut random) = (counter(), SplitMix64::new(3));
         let mut account = |nth: u64| match nth % 20 {
             0..4 => 1,
-            4 => 2,
+            4..6 => 2,
             _ => u128::from(random.next_u64()),
         };
         let mut body = || Vec::from_iter((0..100).flat_map(|nth| event(account(nth), 5)));
@@ -358,12 +358,14 @@ mod tests {
         for (nth, body) in (0..190_000).zip(bodies.iter().cycle()) {
             busiest.count(147, body, 1, &caller, Time(nth * SECOND / 10_000));
         }
-        assert!(sampled.get() < 19 * 9 * SAMPLES, "{}", sampled.get());
+        // The load begins with a burst, until the stride has adapted.
+        let most = 3 * BURST_SAMPLES + 19 * 8 * SAMPLES;
+        assert!(sampled.get() < most, "{}", sampled.get());
         let report = busiest.report(Time(0), Time(19 * SECOND));
         assert_eq!(report.operations, [(147, [190_000, 19_000_000])]);
         assert_eq!(report.accounts.len(), 2, "{:?}", report.accounts);
         let all = [&report.accounts[..], &report.ledgers, &report.clients].concat();
-        let truth = [("1", 3.8e6), ("2", 0.95e6), ("5", 19e6), ("cards", 19e6)];
+        let truth = [("1", 3.8e6), ("2", 1.9e6), ("5", 19e6), ("cards", 19e6)];
         for ((name, count), (true_name, true_count)) in all.iter().zip(truth) {
             let error = *count as f64 / true_count - 1.0;
             assert!(name == true_name && error.abs() < 0.15, "{all:?}");
