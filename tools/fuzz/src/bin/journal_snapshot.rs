@@ -8,4 +8,6 @@ use libfuzzer_sys::fuzz_target;
 #[path = "../../../../engine/journal/tests/hostile.rs"]
 mod hostile;
 
-fuzz_target!(|input: &[u8]| _ = hostile::check_snapshot(input));
+fuzz_target!(|input: &[u8]| {
+    let _ = hostile::check_snapshot(input);
+});
