@@ -304,10 +304,11 @@ impl Deployment {
         self.nodes[at].process = None;
         let (node, store) = (&self.nodes[at], &self.store);
         let mut line = self.start_line(node, "home");
-        let retention = if store.starts_with("s3:") {
+        let has_lock = std::env::var_os("QUORATE_MATRIX_WITHOUT_LOCK").is_none();
+        let retention = if store.starts_with("s3:") && has_lock {
             "lock:1"
         } else {
-            // A folder has no object lock, so make the node forget that its earlier bucket had one.
+            // This store has no object lock, so make the node forget that its earlier bucket had one.
             let _ = std::fs::remove_file(self.path(&node.folder).join("cold-lock-used"));
             "expire:1"
         };
