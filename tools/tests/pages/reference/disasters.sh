@@ -1,5 +1,6 @@
 # For each example of the page, prepare_NAME gives its clusters rules and evicted history, and leaves their
-# files in the folder $PREPARED. resume_NAME starts a copy of them.
+# files in the folder $PREPARED. resume_NAME starts a copy of them. A node on a copied folder writes nothing to its store
+# until it has taken over. It then restarts without that flag, so that a procedure can use the flag again.
 # For each procedure, before_NAME pays and causes the disaster, and after_NAME checks the result.
 # between_NAME runs between two blocks of commands.
 
@@ -52,7 +53,13 @@ prepare_the_example_cluster() {
   for n in 1 2 3; do stop $n; done
   mv node-? store region.keys $PREPARED
 }
-resume_the_example_cluster() { copy_prepared; for n in 1 2 3; do start $n; done; quorate status --until healthy; }
+resume_the_example_cluster() {
+  copy_prepared
+  for n in 1 2 3; do start $n --take-over; done
+  quorate status --until healthy
+  for n in 1 2 3; do stop $n; start $n; done
+  quorate status --until healthy
+}
 
 prepare_the_example_bank() {
   for r in de us; do stop $r; start $r $SNAPSHOTS; done
@@ -60,7 +67,12 @@ prepare_the_example_bank() {
   for r in de us north; do stop $r; done
   mv de us north store-* *.keys bank bank.toml $PREPARED
 }
-resume_the_example_bank() { copy_prepared; for r in de us north; do start $r; done; }
+resume_the_example_bank() {
+  copy_prepared
+  for r in de us north; do start $r --take-over; done
+  for nodes in "49 --addresses 127.0.0.1:4001" "1 --addresses 127.0.0.1:4002"; do quorate status --cluster $nodes --until healthy; done
+  for r in de us north; do stop $r; start $r; done
+}
 
 # Pays in the cluster $1 through the port $2, with the id $3, from ledger 1 to ledger 2 in another group.
 pay() { PAID=$(books pay $1 $2 $3 1 1 2 2 3 4); }
