@@ -1,6 +1,7 @@
 //! Restores an application's backup, keeps a standby from it, or verifies it.
 
-#![expect(clippy::result_large_err, reason = "a restore returns once")]
+// The size of the error depends on the features, so the lint does not always fire.
+#![allow(clippy::result_large_err, reason = "a restore returns once")]
 
 use std::io;
 use std::path::Path;
