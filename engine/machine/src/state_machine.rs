@@ -356,7 +356,7 @@ impl dyn StateMachine {
         (self as &dyn Any).downcast_ref()
     }
 
-    /// Acts as [`Self::downcast_ref`], but allows changes.
+    /// Acts as `downcast_ref`, but allows changes.
     pub fn downcast_mut<M: StateMachine>(&mut self) -> Option<&mut M> {
         (self as &mut dyn Any).downcast_mut()
     }

@@ -106,7 +106,7 @@ impl Counters {
             .for_each(|all| all.set_members(members));
     }
 
-    /// Logs details that counters cannot show: see [`Notices::say`].
+    /// Logs details that counters cannot show.
     pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if let Some(notices) = self.notices.get() {
             notices.say(severity, kind, subject, text);

@@ -4,7 +4,7 @@
 //! exactly, once for each request. The rest comes from a random sample of the events, which feeds three
 //! sketches of frequent items.
 //!
-//! - The distance between samples (the *stride*) adapts to the load, so that a core takes about [`SAMPLES`] in each
+//! - The distance between samples (the *stride*) adapts to the load, so that a core takes about `SAMPLES` in each
 //!   eighth of a second. Under a lighter load every event counts. An event that is not sampled is never looked at.
 //! - A sample's weight is the stride, so the estimates are unbiased at any load.
 //! - The figures cover the present window of ten seconds and the one before.
