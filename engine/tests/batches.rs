@@ -10,6 +10,8 @@ use engine::{
     Admission, Command, Discovery, EngineError, GroupId, Io, Layout, Refusal, StateMachine, Status,
 };
 use futures_lite::future::block_on;
+use node::client::batcher::SESSIONS;
+use node::client::batching::PendingReplies;
 use node::client::queue::QUEUE_BYTES_MAX;
 use node::{BatchClient, CallError, Commands};
 
@@ -98,6 +100,15 @@ fn taking(payloads: &[&[u8]]) -> Commands {
     commands
 }
 
+/// Occupies each of the client's sessions with one command. No node may be running.
+fn occupy_sessions(client: &BatchClient) -> [PendingReplies; SESSIONS] {
+    [(); SESSIONS].map(|()| {
+        let call = client.submit_all(GROUP, taking(&[&[]]));
+        wait_until("it is taken", || client.room() == QUEUE_BYTES_MAX);
+        call
+    })
+}
+
 #[test]
 fn the_commands_of_many_threads_share_entries_and_run_once_while_every_node_restarts() {
     let mut cluster = tickets(small_layout(3, 2, 2));
@@ -179,12 +190,37 @@ fn a_list_runs_in_order_and_each_command_fails_alone() {
 }
 
 #[test]
+fn short_lists_share_entries_and_keep_their_order_beside_refused_and_long_commands() {
+    let mut cluster = tickets(small_layout(1, 1, 1));
+    let client = client_of(&cluster.layout);
+    let first = occupy_sessions(&client);
+    let long = (REPLY_BYTES_MAX as u32).to_le_bytes();
+    let middle = |list| match list {
+        100 => &b"bad"[..],
+        200..210 => &long,
+        _ => &[],
+    };
+    let submit = |list| client.submit_all(GROUP, taking(&[&[], middle(list), &[]]));
+    let lists = Vec::from_iter((0..500).map(submit));
+    cluster.start(1);
+    let (mut all, mut refused) = (BTreeSet::new(), Vec::new());
+    for (list, call) in lists.into_iter().chain(first).enumerate() {
+        let replies = call.wait_for(TIMEOUT).expect("it is answered");
+        let tickets = Vec::from_iter(replies.iter().flatten().map(|one| number(&one[..8])));
+        assert!(tickets.is_sorted() && tickets.iter().all(|ticket| all.insert(*ticket)));
+        refused.extend(replies.iter().filter_map(|one| Some((list, one.err()?))));
+    }
+    assert_eq!(refused, [(100, CallError::Refused(Status::Malformed))]);
+    assert_eq!(all, BTreeSet::from_iter(1..=count(&client, GROUP, TAKEN)));
+    let entries = count(&client, GROUP, ENTRIES);
+    assert!(entries < 100, "{entries} entries for 500 lists");
+}
+
+#[test]
 fn a_call_waits_for_room_and_is_not_sent_if_its_caller_gives_up_before() {
     let mut cluster = tickets(small_layout(1, 1, 1));
     let client = client_of(&cluster.layout);
-    // No node is running, so these calls occupy all of the client's sessions with the group.
-    let first = [(); 4].map(|()| client.submit_all(GROUP, taking(&[&[]])));
-    wait_until("they are taken", || client.room() == QUEUE_BYTES_MAX);
+    let first = occupy_sessions(&client);
     let filling = client.submit(GROUP, TAKE, &vec![0; QUEUE_BYTES_MAX]);
     assert_eq!(client.room(), 0);
     let impatient = client.submit(GROUP, TAKE, &[]).wait_for(Duration::ZERO);

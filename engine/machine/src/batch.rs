@@ -100,6 +100,13 @@ impl Commands {
         (first..self.len()).take_while(fits).count()
     }
 
+    /// Appends some commands of another list.
+    pub fn extend(&mut self, other: &Self, range: Range<usize>) {
+        for (operation, payload) in range.map(|index| other.get(index)) {
+            self.push(operation, payload);
+        }
+    }
+
     /// Returns the payload of the request that has these commands.
     #[must_use]
     pub fn payload(&self, range: Range<usize>) -> Vec<u8> {

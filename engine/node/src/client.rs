@@ -8,6 +8,7 @@
 //!   timeout before another is tried, and later requests try it last.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
+pub mod batcher;
 pub mod batching;
 pub mod directory;
 pub mod discovery;
@@ -18,7 +19,7 @@ mod pipeline;
 pub mod queue;
 pub(crate) mod revocation_exchange;
 pub mod search;
-mod session;
+pub mod session;
 pub mod slot;
 mod slow_reads;
 pub mod upstreams;

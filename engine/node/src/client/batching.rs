@@ -1,11 +1,12 @@
 //! The batching client for any state machine, whose calls can be awaited in any runtime or waited for.
 //!
 //! ```text
-//!  submit --> the group's open run --> one of the group's sessions --> batches --> replies
+//!  submit --> the group's open run --> the group's batcher --> batches --> replies
 //! ```
 //!
 //! - A *run* is a list of commands that are executed in order. Commands that are submitted while all of a
 //!   group's sessions have a request in flight join one run, and share its buffer and its result.
+//! - The [batcher](super::batcher) puts short runs into one batch, and spreads a long run over several.
 //! - Each command is executed exactly once. The client repeats a request until it is answered.
 //! - Separate calls that are in flight together may be executed in any order.
 //! - If the state machine refuses one command, the client splits the batch, so the other commands are still executed.

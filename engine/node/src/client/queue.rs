@@ -61,6 +61,11 @@ impl<C: Default> Queue<C> {
         QUEUE_BYTES_MAX.saturating_sub(self.queued.load(Ordering::Relaxed))
     }
 
+    /// Returns the counter of queued bytes.
+    pub(super) fn queued(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.queued)
+    }
+
     /// Counts a call's bytes as queued.
     #[must_use]
     pub fn charge(&self, bytes: usize) -> Charge {
@@ -134,12 +139,6 @@ pub fn random_identity() -> io::Result<u128> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     let random = random.map_err(|_| io::Error::other("the kernel gives no random bytes"))?;
     Ok(u128::from_le_bytes(random.expose()).max(1))
-}
-
-/// Returns the nonzero client id after `last`, and stores it there.
-pub fn next_identity(last: &mut u128) -> u128 {
-    *last = last.wrapping_add(1).max(1);
-    *last
 }
 
 impl<C: Default> Handle<C> {

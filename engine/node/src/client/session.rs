@@ -1,18 +1,21 @@
-//! A client's end of its [session](machine::sessions) with one group. The session numbers the client's requests, and
-//! knows when a request may be sent again under another number.
+//! A client's end of its [session](machine::sessions). The session numbers the client's requests, and knows when a
+//! request may be sent again under another number.
+//!
+//! A group offers a session in its reply to a write. TigerBeetle's protocol has a request that registers one instead, so
+//! the ledger's client [opens](Session::open) its sessions itself.
 
-use machine::sessions::{FORGOTTEN, WANTS_SESSION, session_and_request};
+use machine::sessions::{FORGOTTEN, WANTS_SESSION, session_and_request, session_number};
 use net::request::{ReplyHead, RequestHead, Status};
 
 use super::is_passing;
 use super::queue::random_identity;
 use crate::config::clock::SystemClock;
 
-/// The session of one client identity with one group, and the state of its one request in flight.
+/// The session of one client id, and the state of its one request in flight.
 #[derive(Debug, Default)]
-pub(super) struct Session {
-    /// The number of the request, once the group has offered a session.
-    number: Option<u64>,
+pub struct Session {
+    /// The numbers of the session and of its latest request, once the session is open.
+    numbers: Option<(u64, u32)>,
     /// How many request numbers are left out at the start of a session.
     skipped: u32,
     /// True if the latest attempt may be executed.
@@ -47,19 +50,36 @@ impl Session {
         }
     }
 
-    /// Begins the next request.
+    /// Opens the session under this number, as if the request number `last` had just been used.
+    pub const fn open(&mut self, session: u64, last: u32) {
+        self.numbers = Some((session, last));
+    }
+
+    /// Returns the numbers of the session and of its latest request, or `None` if the session is not open.
+    #[must_use]
+    pub const fn numbers(&self) -> Option<(u64, u32)> {
+        self.numbers
+    }
+
+    /// Begins the next request. If there is no number left for it, closes the session.
     pub(super) fn begin(&mut self) {
-        let next = self.number.and_then(|number| number.checked_add(1));
+        let next = |(session, request): (u64, u32)| Some((session, request.checked_add(1)?));
         *self = Self {
-            number: next.filter(|next| *next as u32 != 0),
+            numbers: self.numbers.and_then(next),
             skipped: self.skipped,
             ..Self::default()
         };
     }
 
-    /// Returns whether the group has offered a session.
-    pub(super) const fn is_open(&self) -> bool {
-        self.number.is_some()
+    /// Returns whether the session has a number.
+    #[must_use]
+    pub const fn is_open(&self) -> bool {
+        self.numbers.is_some()
+    }
+
+    /// Returns whether the latest request had the session's last number.
+    pub(super) const fn is_used_up(&self) -> bool {
+        matches!(self.numbers, Some((_, u32::MAX)))
     }
 
     /// Returns whether some attempt of the request may be executed.
@@ -70,8 +90,8 @@ impl Session {
     /// Puts the session's next request number into the head. If there is no session yet, marks the head as a request
     /// for a session.
     pub(super) const fn label(&self, mut head: RequestHead) -> RequestHead {
-        match self.number {
-            Some(number) => head.number = number,
+        match self.numbers {
+            Some((session, request)) => head.number = session_number(session as u32, request),
             None => head.id |= WANTS_SESSION,
         }
         head
@@ -91,11 +111,11 @@ impl Session {
 
     /// Takes the reply to the latest attempt.
     pub(super) fn hear(&mut self, reply: &ReplyHead) -> Heard {
-        let is_offer = !self.is_open() && session_and_request(reply.index).is_some();
+        let offer = session_and_request(reply.index).filter(|_| !self.is_open());
         match reply.status {
-            Status::Unavailable if reply.index == FORGOTTEN => self.number = None,
-            Status::Busy if is_offer => {
-                self.number = reply.index.checked_add(1 + u64::from(self.skipped))
+            Status::Unavailable if reply.index == FORGOTTEN => self.numbers = None,
+            Status::Busy if let Some((session, _)) = offer => {
+                self.open(session.into(), 1 + self.skipped);
             }
             Status::Ok | Status::Unavailable => return Heard::Status,
             status => {
@@ -116,8 +136,6 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use machine::sessions::session_number;
-
     use super::*;
 
     fn hear(session: &mut Session, status: Status, index: u64) -> Heard {
@@ -186,10 +204,8 @@ mod tests {
 
     #[test]
     fn a_session_ends_when_its_numbers_are_used_up() {
-        let mut session = Session {
-            number: Some(session_number(1, u32::MAX)),
-            ..Session::default()
-        };
+        let mut session = Session::default();
+        session.open(1, u32::MAX);
         session.begin();
         assert!(!session.is_open());
     }

@@ -3,19 +3,22 @@
 use std::sync::Arc;
 
 use ledger::instruction::operation::CREATE_ACCOUNTS;
-use ledger::operations::Operation;
+use ledger::operations::{Operation, selection};
 use ledger::pieces;
 use ledger::status::CreateResult;
 use machine::caller::Caller;
 use machine::ids::Time;
+use net::tigerbeetle::batches::trailer_bytes;
+use net::tigerbeetle::operation::BODY_BYTES_MAX;
+use node::client::batcher::{Allowance, Call};
 use node::client::leaders::{PAUSE_NS_MAX, PAUSE_NS_MIN};
-use node::client::queue::Charge;
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
-use crate::service::ledger_client::LedgerClientError;
+use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::slot::{Filled, Pending, Slot};
+use crate::service::ledger_client::{LedgerClientError, events_max};
 
 /// A call that has already waited long, for example for a failed site, backs off for `1 / LONG_WAIT_SHARE` of its wait
 /// so far, up to a maximum.
@@ -39,10 +42,9 @@ pub(super) struct QueuedCall {
     /// The events that have no result yet, or the body of a read.
     pub(super) elements: Vec<u8>,
     pub(super) slot: Arc<Slot>,
-    /// The call's share of the queue's byte limit, or `None` while the call is in a session's request.
-    pub(super) charge: Option<Charge>,
-    /// The maximum number of calls in a request that contains this call.
-    pub(super) calls_max: usize,
+    pub(super) allowance: Allowance,
+    /// True once the groups of the call's request in flight have been probed.
+    pub(super) is_probed: bool,
     /// The time before which the call is not sent again, if it is known to wait.
     pub(super) held_until: Option<Time>,
     pub(super) key: Key,
@@ -91,8 +93,8 @@ impl QueuedCall {
             ),
             elements,
             slot,
-            charge: None,
-            calls_max: usize::MAX,
+            allowance: Allowance::default(),
+            is_probed: false,
             held_until: None,
             fingerprint: None,
             is_original: false,
@@ -102,19 +104,6 @@ impl QueuedCall {
             piece_counts: Vec::new(),
         };
         (call, pending)
-    }
-
-    /// Returns whether both calls may be in one request, if it has room for them.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
-        let kind = |call: &Self| {
-            (
-                call.operation,
-                call.calls_max,
-                call.caller,
-                call.read_option,
-            )
-        };
-        kind(self) == kind(other)
     }
 
     pub(super) fn writes(&self) -> bool {
@@ -172,7 +161,7 @@ impl QueuedCall {
     /// Delivers the call's result. `Refused` promises that nothing was executed, so it is replaced by `Forgotten`
     /// (outcome unknown) if some events were executed.
     pub(super) fn end(mut self, result: Result<Vec<u8>, LedgerClientError>) -> Filled {
-        self.charge = None;
+        self.allowance.charge = None;
         let result = result.map(|bytes| match <[CreateResult]>::ref_from_bytes(&bytes) {
             Ok(all) if !self.piece_counts.is_empty() => {
                 pieces::fold(all, &self.piece_counts, self.operation == CREATE_ACCOUNTS)
@@ -190,15 +179,63 @@ impl QueuedCall {
         self.slot.fill(|state| state.result = Some(result))
     }
 
-    /// Plans this call's next attempt, after `withdrawn` calls of its request came back unexecuted.
-    pub(super) fn split(&mut self, withdrawn: usize, now: Time) {
-        self.calls_max = withdrawn.div_ceil(2);
-        if withdrawn == 1 {
-            self.held_until = Some(now.plus(self.pause_ns));
-            self.paused_ns += self.pause_ns;
-            let most = (self.paused_ns / LONG_WAIT_SHARE).clamp(PAUSE_NS_MAX, LONG_PAUSE_NS_MAX);
-            self.pause_ns = (2 * self.pause_ns).min(most);
-        }
+    /// Plans the next attempt of a call that came back unexecuted although it was alone in its request.
+    pub(super) fn hold(&mut self, now: Time) {
+        self.allowance.items_max = 1;
+        self.held_until = Some(now.plus(self.pause_ns));
+        self.paused_ns += self.pause_ns;
+        let most = (self.paused_ns / LONG_WAIT_SHARE).clamp(PAUSE_NS_MAX, LONG_PAUSE_NS_MAX);
+        self.pause_ns = (2 * self.pause_ns).min(most);
+    }
+}
+
+/// The calls of a request, their events, and the results that its reply may have.
+#[derive(Default)]
+pub(super) struct Usage {
+    calls: usize,
+    events: usize,
+    results: usize,
+}
+
+/// A call is a single item, because its events may be linked.
+impl Call for QueuedCall {
+    type Usage = Usage;
+
+    fn items(&self) -> usize {
+        1
+    }
+
+    fn fit(&self, usage: &mut Usage, most: usize) -> usize {
+        let shape = shape_of(self.operation).expect("a call is one of these");
+        let events = self.elements.len() / shape.event_bytes;
+        usage.calls += 1;
+        usage.events += events;
+        usage.results += match shape.filters {
+            true => {
+                let limit = selection(self.operation, &self.elements).limit;
+                (limit as usize).min(shape.results_max())
+            }
+            false => events,
+        };
+        let has_room =
+            |count, bytes| count * bytes + trailer_bytes(usage.calls, bytes) <= BODY_BYTES_MAX;
+        let fits = (shape.filters || usage.events <= events_max(self.operation, shape))
+            && has_room(usage.events, shape.event_bytes)
+            && has_room(usage.results, shape.result_bytes);
+        usize::from(usage.calls == 1 || fits).min(most)
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        let kind = |call: &Self| (call.operation, call.caller, call.read_option);
+        kind(self) == kind(other)
+    }
+
+    fn bytes(&self) -> usize {
+        self.elements.len()
+    }
+
+    fn allowance(&mut self) -> &mut Allowance {
+        &mut self.allowance
     }
 }
 

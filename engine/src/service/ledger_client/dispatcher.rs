@@ -7,8 +7,8 @@
 //!             +-- held <--+         +--> a request without a session --> result
 //! ```
 //!
-//! - A session has one request in flight, so there are several sessions. Consecutive
-//!   calls of the same operation and caller share a request.
+//! - The engine's [`Batcher`] has the queue and the sessions. It puts consecutive calls of the same operation and caller
+//!   into one request.
 //! - No write waits in a session, because the coordinator *withdraws* events that would wait: it
 //!   returns them unexecuted. Their calls are sent again, half as many per request, until the call that
 //!   has to wait is alone in its request. That call is then *held*, and is retried from time to time.
@@ -27,13 +27,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
-use ledger::operations::selection;
 use machine::caller::Caller;
 use machine::ids::Time;
 use net::request::RequestHead;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Message, Reason, Request};
-use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
+use net::tigerbeetle::operation::{REGISTER, REGISTER_BYTES};
 use net::waits::Waits;
 
 use crate::service::coordinator::rerouting::{naming, take_version};
@@ -44,12 +43,9 @@ use crate::service::ledger_client::call::{Key, Progress, QueuedCall};
 use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::silent_groups::SilentGroups;
 use crate::service::ledger_client::slot::Filled;
-use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
-use node::client::queue::{Charge, next_identity};
+use crate::service::ledger_client::{LedgerClientError, Pending};
+use node::client::batcher::{Batcher, SESSIONS, Sender};
 use node::client::search::OVERDUE_NS;
-
-/// The number of sessions.
-pub(super) const SESSIONS: usize = 4;
 
 /// The age at which a read counts as slow. Reads that need no object store rarely take as long.
 const SLOW_READ_NS: u64 = 250_000_000;
@@ -86,40 +82,20 @@ pub struct Outgoing {
     pub(super) session: usize,
 }
 
-/// One session, with the calls of its request in flight.
-#[derive(Debug, Default)]
-struct Session {
-    client: u128,
-    number: u64,
-    last_request: u32,
-    calls: Vec<QueuedCall>,
-    /// The time at which the request in flight was sent, if there is one.
-    sent_at: Option<Time>,
-    /// True once the groups of that request have been probed.
-    is_probed: bool,
-}
-
 /// The calls of one ledger client that have no result yet.
 #[derive(Debug)]
 pub struct Dispatcher {
     way: Way,
-    /// The bytes of all calls that are not in a session's request.
-    queued: Arc<AtomicUsize>,
-    queue: VecDeque<QueuedCall>,
+    batcher: Batcher<QueuedCall>,
     /// The calls that came back unexecuted even when sent alone, in the order of their next
     /// attempts.
     held: VecDeque<QueuedCall>,
-    /// The [`SESSIONS`] sessions in use, followed by the stalled sessions. A stalled session is dropped once its
-    /// request is answered.
-    sessions: Vec<Session>,
     sessionless: Sessionless,
     /// For each waiting call: the hash of its events, its caller, and the identical calls that wait behind it.
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
     pub(super) silent_groups: SilentGroups,
     /// The caller of the last request that was made from the queue.
     last_caller: Option<Caller>,
-    /// The last client id that was used. Each session gets a new client id, and so does each request without a session.
-    identity: u128,
     /// The number of calls that have got their results since [`Self::take_answered`].
     answered: usize,
     /// The newest version of the directory (the assignment of ledgers to groups) that a reply has
@@ -131,33 +107,21 @@ impl Dispatcher {
     /// Creates a dispatcher whose client ids count up from the random number `identity`.
     #[must_use]
     pub fn new(identity: u128, way: Way) -> Self {
-        let mut dispatcher = Self {
+        Self {
             way,
-            queued: Arc::default(),
-            queue: VecDeque::new(),
+            batcher: Batcher::new(identity, Arc::default()),
             held: VecDeque::new(),
-            sessions: Vec::new(),
             sessionless: Sessionless::default(),
             originals: BTreeMap::new(),
             silent_groups: SilentGroups::default(),
             last_caller: None,
-            identity,
             answered: 0,
             version: Arc::default(),
-        };
-        dispatcher.sessions = (0..SESSIONS).map(|_| dispatcher.new_session()).collect();
-        dispatcher
+        }
     }
 
     pub(super) fn queued(&self) -> Arc<AtomicUsize> {
-        Arc::clone(&self.queued)
-    }
-
-    fn new_session(&mut self) -> Session {
-        Session {
-            client: next_identity(&mut self.identity),
-            ..Session::default()
-        }
+        self.batcher.queued()
     }
 
     /// Queues a call with these events or this filter. Returns a future for the bytes of its results.
@@ -169,7 +133,7 @@ impl Dispatcher {
 
     pub(super) fn take(&mut self, call: QueuedCall) {
         let call = self.join_original(call);
-        self.queue.extend(call);
+        self.batcher.queue.extend(call);
     }
 
     /// If `call` repeats a call that is still waiting, parks it until that earlier call ends. Otherwise returns `call`.
@@ -201,18 +165,15 @@ impl Dispatcher {
             && let Some((.., repetitions)) = self.originals.remove(&call.key)
         {
             repetitions.iter().for_each(|one| one.set_repetition(false));
-            self.queue.extend(repetitions);
+            self.batcher.queue.extend(repetitions);
         }
         call.end(result)
     }
 
     /// Returns true if no request is in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.sessionless.is_empty()
-            && self
-                .sessions
-                .iter()
-                .all(|session| session.sent_at.is_none())
+        let mut senders = self.batcher.senders.iter();
+        self.sessionless.is_empty() && senders.all(|sender| sender.sent_at.is_none())
     }
 
     pub(super) fn take_answered(&mut self) -> usize {
@@ -220,13 +181,13 @@ impl Dispatcher {
     }
 
     pub(super) fn has_idle_session(&self) -> bool {
-        (self.sessions.iter()).any(|session| session.sent_at.is_none())
+        self.batcher.idle().is_some()
     }
 
     /// Returns how long the calls behind a sub-request have waited.
     pub(super) fn waits_of(&self, head: &RequestHead, body: &[u8]) -> Waits {
-        let calls = match self.sessions.iter().find(|one| one.client == head.client) {
-            Some(session) => &session.calls[..],
+        let calls = match self.batcher.find(head.client) {
+            Some(at) => &self.batcher.senders[at].calls[..],
             None => (self.sessionless.call_of(head.client)).map_or(&[][..], std::slice::from_ref),
         };
         let arrivals = calls.iter().map(|call| call.arrived);
@@ -237,14 +198,14 @@ impl Dispatcher {
 
     /// Returns the time at which the oldest request in flight was sent.
     pub(super) fn oldest_sent_at(&self) -> Option<Time> {
-        let sessions = self.sessions.iter().filter_map(|session| session.sent_at);
-        sessions.chain(self.sessionless.oldest_sent_at()).min()
+        let sent = self.batcher.senders.iter().filter_map(|one| one.sent_at);
+        sent.chain(self.sessionless.oldest_sent_at()).min()
     }
 
     /// Returns the time at which [`Self::next_request`] has a request, unless a reply comes earlier.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
-        let queued = (!self.queue.is_empty())
+        let queued = (!self.batcher.queue.is_empty())
             .then_some(Time(0))
             .or_else(|| self.next_held_until());
         queued
@@ -258,64 +219,71 @@ impl Dispatcher {
     /// so that held calls occupy at most one session.
     fn next_held_until(&self) -> Option<Time> {
         let until = self.held.front()?.held_until;
-        let mut sent = self.sessions[..SESSIONS]
+        let mut sent = self.batcher.senders[..SESSIONS]
             .iter()
-            .filter_map(|session| session.calls.first());
+            .filter_map(|sender| sender.calls.first());
         until.filter(|_| !sent.any(|call| call.held_until.is_some()))
     }
 
     /// Returns the next request that can be sent. A session is registered before its first use.
     pub fn next_request(&mut self, now: Time) -> Option<Outgoing> {
         if self.sessionless.may_send(now) {
-            let client = next_identity(&mut self.identity);
-            let mut outgoing = self.sessionless.send(client, now);
+            let mut outgoing = self.sessionless.send(self.batcher.new_client(), now);
             outgoing.request.parent |= naming(self.version.load(Ordering::Relaxed));
             return Some(outgoing);
         }
-        let at = self
-            .sessions
-            .iter()
-            .position(|session| session.sent_at.is_none())?;
-        self.silent_groups.park(&mut self.queue);
+        let at = self.batcher.idle()?;
+        self.silent_groups.park(&mut self.batcher.queue);
         let has_held = self.next_held_until().is_some_and(|until| until <= now);
-        if self.queue.is_empty() && !has_held {
+        if self.batcher.queue.is_empty() && !has_held {
             return None;
-        } else if self.way != Way::OnlyReads && self.sessions[at].number == 0 {
-            return Some(self.send(at, REGISTER, vec![0; REGISTER_BYTES], now));
         }
-        let mut calls = match has_held {
-            true => Vec::from_iter(self.held.pop_front()),
-            false => self.next_calls(),
-        };
-        calls.iter_mut().for_each(|call| call.charge = None);
-        let (operation, body) = (calls[0].operation, body_of(&calls));
-        self.sessions[at].calls = calls;
-        Some(self.send(at, operation, body, now))
+        let session = &mut self.batcher.senders[at].session;
+        if self.way == Way::OnlyReads && !session.is_open() {
+            session.open(0, 0);
+        }
+        if !session.is_open() {
+            self.batcher.begin(at, Vec::new(), 0, now);
+        } else if let Some(held) = self.held.pop_front_if(|_| has_held) {
+            self.batcher.begin(at, vec![held], 1, now);
+        } else {
+            self.take_turns();
+            self.batcher.fill(at, now);
+        }
+        Some(self.request_of(at))
     }
 
-    fn send(&mut self, at: usize, operation: u8, body: Vec<u8>, now: Time) -> Outgoing {
-        let (session, has_session) = (&mut self.sessions[at], operation != REGISTER);
-        (session.sent_at, session.is_probed) = (Some(now), false);
-        session.last_request += u32::from(has_session);
+    /// Returns the request that has a sender's calls. A sender without calls registers its session.
+    fn request_of(&mut self, at: usize) -> Outgoing {
+        let sender = &mut self.batcher.senders[at];
+        (sender.calls.iter_mut()).for_each(|call| call.is_probed = false);
+        let first = sender.calls.first();
+        let (session, number) = sender.session.numbers().unwrap_or_default();
+        let (operation, body, parent) = match first {
+            Some(call) => {
+                let version = naming(self.version.load(Ordering::Relaxed));
+                (
+                    call.operation,
+                    body_of(&sender.calls),
+                    OF_LEDGER_CLIENT | version,
+                )
+            }
+            None => (REGISTER, vec![0; REGISTER_BYTES], 0),
+        };
         let request = Request {
-            parent: if has_session {
-                OF_LEDGER_CLIENT | naming(self.version.load(Ordering::Relaxed))
-            } else {
-                0
-            },
-            client: session.client,
-            session: session.number,
+            parent,
+            client: sender.client,
+            session,
             timestamp: 0,
-            number: session.last_request,
+            number,
             operation,
-            latency: session.calls.first().map_or(0, |call| call.read_option),
+            latency: first.map_or(0, |call| call.read_option),
             checksum: 0,
         };
-        let caller = session.calls.first().and_then(|call| call.caller);
         Outgoing {
             request,
             body,
-            caller,
+            caller: first.and_then(|call| call.caller),
             session: at,
         }
     }
@@ -324,45 +292,14 @@ impl Dispatcher {
     fn take_turns(&mut self) {
         let is_own = |call: &QueuedCall| call.caller == self.last_caller;
         if self.last_caller.is_some()
-            && (self.queue.front()).is_some_and(|call| is_own(call) && !call.writes())
-            && let Some(at) = self.queue.iter().position(|call| !is_own(call))
-            && !self.queue[at].writes()
+            && (self.batcher.queue.front()).is_some_and(|call| is_own(call) && !call.writes())
+            && let Some(at) = self.batcher.queue.iter().position(|call| !is_own(call))
+            && !self.batcher.queue[at].writes()
         {
-            let other = self.queue.remove(at).expect("it was found");
-            self.queue.push_front(other);
+            let other = self.batcher.queue.remove(at).expect("it was found");
+            self.batcher.queue.push_front(other);
         }
-        self.last_caller = self.queue.front().and_then(|call| call.caller);
-    }
-
-    /// Takes the next calls of one operation from the queue, as many as fit into one request and
-    /// its reply.
-    fn next_calls(&mut self) -> Vec<QueuedCall> {
-        self.take_turns();
-        let mut calls: Vec<QueuedCall> = Vec::new();
-        let (mut events, mut results) = (0, 0);
-        while let Some(next) = self.queue.front() {
-            let shape = shape_of(next.operation).expect("a call is one of these");
-            let count = next.elements.len() / shape.event_bytes;
-            let more = if shape.filters {
-                let limit = selection(next.operation, &next.elements).limit;
-                (limit as usize).min(shape.results_max())
-            } else {
-                count
-            };
-            let trailer = |bytes| batches::trailer_bytes(calls.len() + 1, bytes);
-            let fits = (shape.filters || events + count <= events_max(next.operation, shape))
-                && (events + count) * shape.event_bytes + trailer(shape.event_bytes)
-                    <= BODY_BYTES_MAX
-                && (results + more) * shape.result_bytes + trailer(shape.result_bytes)
-                    <= BODY_BYTES_MAX;
-            let same = calls.first().is_none_or(|first| first.is_like(next));
-            if !(calls.is_empty() || fits && same && calls.len() < next.calls_max) {
-                break;
-            }
-            (events, results) = (events + count, results + more);
-            calls.extend(self.queue.pop_front());
-        }
-        calls
+        self.last_caller = self.batcher.queue.front().and_then(|call| call.caller);
     }
 
     /// Takes the reply or the eviction for a request. `is_untouched` says that an evicted request is known
@@ -382,37 +319,22 @@ impl Dispatcher {
             }
             Message::Ping(_) | Message::Pong(_) | Message::Request(_) => return,
         };
-        let session = self
-            .sessions
-            .iter()
-            .position(|session| session.client == client);
-        let calls = match session.map(|at| &mut self.sessions[at]) {
-            Some(session) => {
-                session.sent_at = None;
-                std::mem::take(&mut session.calls)
-            }
+        let sender = self.batcher.find(client);
+        let calls = match sender {
+            Some(at) => (self.batcher).end(at, matches!(message, Message::Eviction(_))),
             None => Vec::from_iter(self.sessionless.take(client)),
         };
-        match (message, session) {
+        match (message, sender) {
             (Message::Reply(reply), Some(at)) if reply.operation == REGISTER => {
-                self.sessions[at].number = reply.commit
+                self.batcher.senders[at].session.open(reply.commit, 0);
             }
-            (Message::Eviction(eviction), _) => {
-                // An evicted client id cannot be used again.
-                if let Some(at) = session {
-                    self.sessions[at] = self.new_session();
-                }
-                match calls.is_empty() && session.is_some() {
-                    true => self.fail_queued(|| LedgerClientError::Refused(eviction.reason)),
-                    false => self.evicted(calls, eviction.reason, is_untouched),
-                }
+            (Message::Eviction(eviction), Some(_)) if calls.is_empty() => {
+                self.fail_queued(|| LedgerClientError::Refused(eviction.reason));
             }
+            (Message::Eviction(eviction), _) => self.evicted(calls, eviction.reason, is_untouched),
             _ => self.answered(calls, body, now),
         }
-        if let Some(stalled) = session.filter(|at| *at >= SESSIONS) {
-            self.sessions.swap_remove(stalled);
-        }
-        self.silent_groups.release(&mut self.queue);
+        self.silent_groups.release(&mut self.batcher.queue);
     }
 
     fn answered(&mut self, calls: Vec<QueuedCall>, body: &[u8], now: Time) {
@@ -430,7 +352,7 @@ impl Dispatcher {
                 Progress::Done(results) => filled.push(self.end(call, Ok(results))),
                 Progress::Withdrawn => withdrawn.push(call),
                 Progress::HasChains => {
-                    let call = self.charged(call);
+                    let call = self.batcher.charged(call);
                     if let Some(call) = self.begin_waiting(call) {
                         self.sessionless.push(call);
                     }
@@ -439,11 +361,11 @@ impl Dispatcher {
         }
         self.answered += filled.len();
         let count = withdrawn.len();
-        withdrawn.iter_mut().for_each(|call| call.split(count, now));
         if count > 1 {
-            return self.put_back(withdrawn);
+            return self.batcher.halve(withdrawn, count);
         }
-        let held = withdrawn.pop().map(|call| self.charged(call));
+        withdrawn.iter_mut().for_each(|call| call.hold(now));
+        let held = withdrawn.pop().map(|call| self.batcher.charged(call));
         if let Some(held) = held.and_then(|call| self.begin_waiting(call)) {
             let position = self
                 .held
@@ -452,31 +374,18 @@ impl Dispatcher {
         }
     }
 
-    fn evicted(&mut self, mut calls: Vec<QueuedCall>, reason: Reason, is_untouched: bool) {
+    fn evicted(&mut self, calls: Vec<QueuedCall>, reason: Reason, is_untouched: bool) {
         let is_forgotten = matches!(reason, Reason::NoSession | Reason::SessionTooLow);
         let is_of_one_call = matches!(reason, Reason::InvalidBody | Reason::InvalidBodySize);
         if is_forgotten && is_untouched {
-            self.put_back(calls);
+            self.batcher.put_back(calls);
         } else if is_forgotten {
             self.fail(calls, || LedgerClientError::Forgotten);
         } else if is_of_one_call && calls.len() > 1 {
-            let half = calls.len().div_ceil(2);
-            calls.iter_mut().for_each(|call| call.calls_max = half);
-            self.put_back(calls);
+            let count = calls.len();
+            self.batcher.halve(calls, count);
         } else {
             self.fail(calls, || LedgerClientError::Refused(reason));
-        }
-    }
-
-    fn charged(&self, mut call: QueuedCall) -> QueuedCall {
-        call.charge = Some(Charge::new(&self.queued, call.elements.len()));
-        call
-    }
-
-    /// Returns calls to the front of the queue, in their original order.
-    fn put_back(&mut self, calls: Vec<QueuedCall>) {
-        for call in calls.into_iter().rev() {
-            self.queue.push_front(self.charged(call));
         }
     }
 
@@ -488,8 +397,12 @@ impl Dispatcher {
 
     /// Fails the calls that are not part of a request in flight.
     pub(super) fn fail_queued(&mut self, error: impl Fn() -> LedgerClientError) {
-        self.queue.append(&mut self.silent_groups.parked);
-        while let Some(call) = self.held.pop_front().or_else(|| self.queue.pop_front()) {
+        self.batcher.queue.append(&mut self.silent_groups.parked);
+        while let Some(call) = self
+            .held
+            .pop_front()
+            .or_else(|| self.batcher.queue.pop_front())
+        {
             self.end(call, Err(error()));
         }
     }
@@ -497,50 +410,41 @@ impl Dispatcher {
     /// Fails all calls. The caller must drop their requests.
     pub(super) fn fail_all(&mut self, error: impl Fn() -> LedgerClientError) {
         let mut calls = self.sessionless.take_all();
-        for session in &mut self.sessions {
-            session.sent_at = None;
-            calls.append(&mut session.calls);
-        }
-        self.sessions.truncate(SESSIONS);
+        calls.append(&mut self.batcher.end_all());
         self.fail(calls, &error);
         self.fail_queued(error);
-        self.silent_groups.release(&mut self.queue);
+        self.silent_groups.release(&mut self.batcher.queue);
     }
 
     /// Drops the reads and the repeated calls whose callers have stopped waiting, and takes slow reads out of their
     /// sessions. Returns the client ids of the requests that the worker must cancel.
     pub(super) fn sweep(&mut self, now: Time) -> Vec<u128> {
         let is_needless = |call: &QueuedCall| call.is_abandoned() && !call.writes();
-        self.queue.retain(|call| !is_needless(call));
+        self.batcher.queue.retain(|call| !is_needless(call));
         for (.., repetitions) in self.originals.values_mut() {
             repetitions.retain(|call| !call.is_abandoned());
         }
         let mut cancelled = self.sessionless.drop_if(is_needless);
-        let is_wanted = !self.queue.is_empty() || !self.held.is_empty();
+        let is_wanted = !self.batcher.queue.is_empty() || !self.held.is_empty();
         for at in 0..SESSIONS {
-            let is_short = is_wanted
-                && self
-                    .sessions
-                    .iter()
-                    .all(|session| session.sent_at.is_some());
-            let session = &mut self.sessions[at];
-            let is_slow = session.calls.first().is_some_and(|call| !call.writes())
-                && session
-                    .sent_at
-                    .is_some_and(|at| now.since(at) >= SLOW_READ_NS);
-            let leaves = is_slow && (is_short || session.calls.len() > 1);
+            let is_short = is_wanted && !self.has_idle_session();
+            let Sender {
+                client,
+                ref calls,
+                sent_at,
+                ..
+            } = self.batcher.senders[at];
+            let is_slow = calls.first().is_some_and(|call| !call.writes())
+                && sent_at.is_some_and(|at| now.since(at) >= SLOW_READ_NS);
+            let leaves = is_slow && (is_short || calls.len() > 1);
             // A gateway's protocol cannot cancel a request.
-            let is_dropped = self.way != Way::Gateway
-                && !session.calls.is_empty()
-                && session.calls.iter().all(is_needless);
+            let is_dropped =
+                self.way != Way::Gateway && !calls.is_empty() && calls.iter().all(is_needless);
             if leaves || is_dropped {
-                session.sent_at = None;
-                cancelled.push(session.client);
-                for call in std::mem::take(&mut session.calls)
-                    .into_iter()
-                    .filter(|call| !is_needless(call))
-                {
-                    self.sessionless.push(self.charged(call));
+                cancelled.push(client);
+                let calls = self.batcher.end(at, false);
+                for call in calls.into_iter().filter(|call| !is_needless(call)) {
+                    self.sessionless.push(self.batcher.charged(call));
                 }
             }
         }
@@ -552,33 +456,27 @@ impl Dispatcher {
     }
 
     fn probe_overdue_writes(&mut self, now: Time) {
-        for session in &mut self.sessions {
-            let is_overdue = session
-                .sent_at
-                .is_some_and(|at| now.since(at) >= OVERDUE_NS);
-            if is_overdue && !std::mem::replace(&mut session.is_probed, true) {
-                let probes = session
-                    .calls
-                    .iter()
-                    .flat_map(|call| self.silent_groups.probes_for(call));
-                probes.for_each(|probe| self.sessionless.push(probe));
+        let is_overdue = |sent_at: Time| now.since(sent_at) >= OVERDUE_NS;
+        let senders = self.batcher.senders.iter_mut();
+        let overdue = senders.filter(|sender| sender.sent_at.is_some_and(is_overdue));
+        for call in overdue.flat_map(|sender| &mut sender.calls) {
+            if !std::mem::replace(&mut call.is_probed, true) {
+                for probe in self.silent_groups.probes_for(call) {
+                    self.sessionless.push(probe);
+                }
             }
         }
     }
 
     fn replace_stalled_session(&mut self, now: Time) {
-        let is_stalled = |session: &Session| {
-            session.calls.first().is_some_and(QueuedCall::writes)
-                && session
-                    .sent_at
-                    .is_some_and(|at| now.since(at) >= STALLED_NS)
+        let is_stalled = |sender: &Sender<QueuedCall>| {
+            sender.calls.first().is_some_and(QueuedCall::writes)
+                && (sender.sent_at).is_some_and(|at| now.since(at) >= STALLED_NS)
         };
-        if let Some(at) = self.sessions[..SESSIONS].iter().position(is_stalled)
-            && self.sessions.len() < SESSIONS + STALLED_MAX
+        if let Some(at) = self.batcher.senders[..SESSIONS].iter().position(is_stalled)
+            && self.batcher.senders.len() < SESSIONS + STALLED_MAX
         {
-            let new = self.new_session();
-            let stalled = std::mem::replace(&mut self.sessions[at], new);
-            self.sessions.push(stalled);
+            self.batcher.set_aside(at);
         }
     }
 }

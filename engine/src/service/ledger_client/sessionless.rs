@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 use machine::ids::Time;
 use net::tigerbeetle::message::Request;
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
+use node::client::batcher::SESSIONS;
 
 use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
 use crate::service::ledger_client::call::QueuedCall;
-use crate::service::ledger_client::dispatcher::{Outgoing, SESSIONS, body_of};
+use crate::service::ledger_client::dispatcher::{Outgoing, body_of};
 
 /// A request counts against the window until it is this old. `WINDOW_BYTES` is the window's size in bytes.
 const YOUNG_NS: u64 = 250_000_000;

@@ -25,9 +25,10 @@ use crate::service::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::ledger_client::LedgerClientError;
 use crate::service::ledger_client::call::QueuedCall;
 use crate::service::ledger_client::demands::Demands;
-use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, SESSIONS, Way};
+use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, Way};
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::layout_check::LayoutCheck;
+use node::client::batcher::{Call, SESSIONS};
 use node::client::discovery::Discovery;
 use node::client::queue::{Handle, Queue, random_identity, wake_of};
 use node::client::search::{OVERDUE_NS, Search};
@@ -134,7 +135,7 @@ impl Worker {
         if call.elements.len() > self.room() {
             return Err(LedgerClientError::Busy);
         }
-        call.charge = Some(self.handle.queue.charge(call.elements.len()));
+        call.allowance.charge = Some(self.handle.queue.charge(call.bytes()));
         // A polled worker's callers are async tasks, which need no signal for waking a blocked thread.
         if self.handle.has_thread()
             && let Some(previous) = queue.calls.last()

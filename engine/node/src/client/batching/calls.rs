@@ -6,15 +6,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use machine::batch::Commands;
+use machine::batch::{COMMAND_BYTES_MAX, Commands};
 use machine::ids::GroupId;
+use net::request::Status;
 
+use crate::client::batcher::{self, Allowance};
 use crate::client::batching::CallError;
-use crate::client::queue::{Charge, Handle};
+use crate::client::queue::Handle;
 use crate::client::slot::Slot;
 
 /// A run (a list of commands that are executed in order) takes no further command once it has this many bytes or
-/// commands. This spreads a long queue over the group's sessions.
+/// commands, and a batch takes no further run beyond them. This spreads a long queue over the group's sessions.
 const RUN_BYTES_MAX: usize = 256 << 10;
 const RUN_COMMANDS_MAX: usize = 8_192;
 /// The overhead in bytes that each command and each run count against the queue's limit, besides their payloads.
@@ -95,10 +97,10 @@ impl Replies {
     }
 
     /// Appends the replies that are at these positions of a request's reply.
-    pub(super) fn push(&mut self, body: Bytes, ranges: Vec<Option<Range<usize>>>) {
+    pub(super) fn push(&mut self, body: Bytes, ranges: impl Iterator<Item = Option<Range<usize>>>) {
         let at = self.bodies.len();
         self.bodies.push(body);
-        let places = (ranges.into_iter()).map(|range| Some((at, range?)));
+        let places = ranges.map(|range| Some((at, range?)));
         (self.places).extend(places.map(|place| place.ok_or(CallError::ReplyTooLong)));
     }
 
@@ -116,7 +118,7 @@ pub(super) struct Run {
     pub(super) replies: Replies,
     /// True if the commands come from separate calls, so that more may join.
     is_shared: bool,
-    charge: Option<Charge>,
+    allowance: Allowance,
     slot: RunSlot,
 }
 
@@ -124,6 +126,17 @@ impl Run {
     /// Returns the number of commands that have no result yet.
     pub(super) fn left(&self) -> usize {
         self.commands.len() - self.replies.len()
+    }
+
+    /// Fails the next commands while they are too long for any batch. Returns the run if it has commands left.
+    pub(super) fn sendable(mut self) -> Option<Self> {
+        while self.left() > 0 {
+            if self.commands.get(self.replies.len()).1.len() <= COMMAND_BYTES_MAX {
+                return Some(self);
+            }
+            self.replies.fail(1, CallError::Refused(Status::TooLarge));
+        }
+        None
     }
 
     /// Returns true if no caller waits for the run.
@@ -135,6 +148,37 @@ impl Run {
         self.is_shared
             && self.commands.len() < RUN_COMMANDS_MAX
             && self.commands.bytes() < RUN_BYTES_MAX
+    }
+}
+
+impl batcher::Call for Run {
+    /// The commands and the bytes of the runs in a batch.
+    type Usage = (usize, usize);
+
+    fn items(&self) -> usize {
+        self.left()
+    }
+
+    fn fit(&self, (commands, bytes): &mut Self::Usage, most: usize) -> usize {
+        let is_first = *commands == 0;
+        *commands += self.left();
+        *bytes += self.commands.bytes();
+        match is_first || *commands <= RUN_COMMANDS_MAX && *bytes <= RUN_BYTES_MAX {
+            true => self.commands.fitting(self.replies.len()).min(most),
+            false => 0,
+        }
+    }
+
+    fn is_like(&self, _other: &Self) -> bool {
+        true
+    }
+
+    fn bytes(&self) -> usize {
+        RUN_BYTES + COMMAND_BYTES * self.commands.len() + self.commands.bytes()
+    }
+
+    fn allowance(&mut self) -> &mut Allowance {
+        &mut self.allowance
     }
 }
 
@@ -167,25 +211,20 @@ pub(super) struct Lane {
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     lanes: BTreeMap<Lane, VecDeque<Run>>,
-    room: Option<Room>,
+    /// The signal for which callers wait while the queue is full. The queue must be unlocked when it is dropped.
+    pub(super) room: Option<Room>,
 }
 
 impl Calls {
-    /// Removes runs from the front of each lane, as many as `free` allows for that lane. The caller must unlock the
-    /// queue before it drops the returned signal.
-    pub(super) fn take(
-        &mut self,
-        free: impl Fn(Lane) -> usize,
-    ) -> (Vec<(Lane, Run)>, Option<Room>) {
+    /// Removes runs from the front of each lane, as many as `free` allows for that lane.
+    pub(super) fn take(&mut self, free: impl Fn(Lane) -> usize) -> Vec<(Lane, Run)> {
         let mut taken = Vec::new();
         self.lanes.retain(|lane, runs| {
             let count = free(*lane).min(runs.len());
             taken.extend(runs.drain(..count).map(|run| (*lane, run)));
             !runs.is_empty()
         });
-        taken.iter_mut().for_each(|(_, run)| run.charge = None);
-        let room = self.room.take_if(|_| !taken.is_empty());
-        (taken, room)
+        taken
     }
 }
 
@@ -208,7 +247,7 @@ pub(super) fn enqueue<'a>(
     if let Call::Write(operation, payload) = &call
         && let Some(runs) = waiting.calls.lanes.get_mut(&lane)
         && let Some(run) = runs.back_mut().filter(|run| run.is_open())
-        && let Some(charge) = &mut run.charge
+        && let Some(charge) = &mut run.allowance.charge
     {
         charge.grow(COMMAND_BYTES + payload.len());
         run.commands.push(*operation, payload);
@@ -223,14 +262,14 @@ pub(super) fn enqueue<'a>(
             commands
         }
     };
-    let bytes = RUN_BYTES + COMMAND_BYTES * commands.len() + commands.bytes();
-    let run = Run {
+    let mut run = Run {
         commands,
         replies: Replies::default(),
         is_shared,
-        charge: Some(handle.queue.charge(bytes)),
+        allowance: Allowance::default(),
         slot: Arc::clone(&slot),
     };
+    run.allowance.charge = Some(handle.queue.charge(batcher::Call::bytes(&run)));
     if !waiting.is_closed && run.left() > 0 {
         let runs = waiting.calls.lanes.entry(lane).or_default();
         runs.push_back(run);

@@ -1,20 +1,19 @@
-//! Splits a *run* (a list of commands to be executed in order) into requests to one group, and interprets the replies.
-//! This module does no I/O.
+//! One request of a batching client, which is a batch or a read, and the meaning of its replies. This module does no I/O.
 //!
-//! - A refused batch is halved until the refused command is alone. The batches then grow again.
-//! - If a batch is refused while an earlier attempt may still be executed, an empty batch is sent under the same
-//!   number. The group executes whichever of the two it applies first, and the reply says how many commands were
-//!   executed.
+//! If a batch is refused while an earlier attempt may still be executed, an empty batch is sent under the same number.
+//! The group executes whichever of the two it applies first, and the reply says how many commands were executed.
 
 use bytes::Bytes;
-use machine::batch::{self, BATCH};
+use machine::batch::{self, BATCH, Commands};
+use machine::ids::{GroupId, Time};
 use machine::sessions::KEPT_BYTES_MAX;
 use net::checksum::crc;
 use net::limits::CLIENT_BULK_BYTES_MAX;
 use net::request::{ReplyHead, RequestHead, Status};
 
+use crate::client::batcher::{Batcher, Call, Sender};
 use crate::client::batching::CallError;
-use crate::client::batching::calls::{Lane, Run};
+use crate::client::batching::calls::Run;
 use crate::client::is_passing;
 use crate::client::session::{Heard, Session};
 use crate::client::upstreams::Question;
@@ -22,27 +21,27 @@ use crate::client::upstreams::Question;
 /// The number of "busy" replies after which a batch is halved, because the cause may be one of its commands.
 const BUSY_MAX: u32 = 16;
 
-/// A client identity, with its session.
-#[derive(Debug)]
-pub(super) struct Sender {
-    pub(super) identity: u128,
-    pub(super) session: Session,
-}
-
-/// A run that the worker has taken, with its request in flight.
+/// A request that is repeated until it is answered.
 #[derive(Debug)]
 pub(super) struct Flight {
-    pub(super) lane: Lane,
-    pub(super) run: Run,
-    /// The client identity and the session with which the run is sent. A read needs no session.
-    pub(super) sender: Sender,
+    pub(super) group: GroupId,
+    kind: Kind,
     body: Bytes,
     crc: u32,
-    /// The number of commands that wait for the request in flight. `count_max` limits the commands in the next request.
-    count: usize,
-    count_max: usize,
-    /// True if the request is being repeated as an empty batch, to settle whether its earlier
-    /// attempt was executed.
+}
+
+#[derive(Debug)]
+enum Kind {
+    /// A read with its client id. It needs no session.
+    Read(Run, u128),
+    Batch(Batch),
+}
+
+/// The state of a batch in flight. Its sender has its runs.
+#[derive(Debug)]
+struct Batch {
+    sender: usize,
+    /// True if the request is being repeated as an empty batch, to settle whether its earlier attempt was executed.
     is_emptied: bool,
     busy: u32,
 }
@@ -52,70 +51,86 @@ pub(super) struct Flight {
 pub(super) enum Next {
     /// The same request is sent again. The search for the leader decides when, and to which node.
     Repeat,
-    /// The run goes on at once, unless it has no commands left.
-    GoOn,
+    /// The request has a new number or a new body, and is sent at once.
+    SendAnew,
+    /// The request has ended. Commands that have no result are back in the batcher's queue.
+    End,
 }
 
 impl Flight {
-    pub(super) fn new(lane: Lane, run: Run, sender: Sender) -> Self {
-        let mut flight = Self {
-            lane,
-            run,
+    /// Returns the request for a read, or refuses a read that is too long.
+    pub(super) fn of_read(group: GroupId, mut run: Run, client: u128) -> Option<Self> {
+        let body = run.commands.get(0).1.to_vec();
+        if body.len() > CLIENT_BULK_BYTES_MAX {
+            run.replies.fail(1, CallError::Refused(Status::TooLarge));
+            return None;
+        }
+        run.allowance().charge = None;
+        Some(Self::new(group, Kind::Read(run, client), body))
+    }
+
+    /// Returns the next batch of an idle sender, unless the batcher's queue is empty.
+    pub(super) fn of_batch(
+        group: GroupId,
+        batcher: &mut Batcher<Run>,
+        sender: usize,
+        now: Time,
+    ) -> Option<Self> {
+        batcher.queue.front()?;
+        batcher.fill(sender, now);
+        let batch = Batch {
             sender,
-            body: Bytes::new(),
-            crc: 0,
-            count: 0,
-            count_max: usize::MAX,
             is_emptied: false,
             busy: 0,
         };
-        flight.begin();
-        flight
+        let body = body_of(&batcher.senders[sender]);
+        Some(Self::new(group, Kind::Batch(batch), body))
     }
 
-    /// Prepares the next request. Commands at the front of the run that are too long for any request fail here.
-    fn begin(&mut self) {
-        self.sender.session.begin();
-        (self.is_emptied, self.busy) = (false, 0);
-        while self.run.left() > 0 {
-            let (commands, first) = (&self.run.commands, self.run.replies.len());
-            self.count = match self.lane.is_read {
-                true => usize::from(commands.get(first).1.len() <= CLIENT_BULK_BYTES_MAX),
-                false => commands.fitting(first).min(self.count_max),
-            };
-            if self.count > 0 {
-                return self.set_body(match self.lane.is_read {
-                    true => commands.get(first).1.to_vec(),
-                    false => commands.payload(first..first + self.count),
-                });
-            }
-            (self.run.replies).fail(1, CallError::Refused(Status::TooLarge));
+    fn new(group: GroupId, kind: Kind, body: Vec<u8>) -> Self {
+        Self {
+            group,
+            kind,
+            crc: crc(&body),
+            body: body.into(),
         }
     }
 
-    fn set_body(&mut self, body: Vec<u8>) {
-        (self.crc, self.body) = (crc(&body), body.into());
+    /// Returns the index of a batch's sender, or `None` for a read.
+    pub(super) const fn sender(&self) -> Option<usize> {
+        match &self.kind {
+            Kind::Read(..) => None,
+            Kind::Batch(batch) => Some(batch.sender),
+        }
+    }
+
+    /// Returns true for a read that nobody waits for.
+    pub(super) fn is_needless(&self) -> bool {
+        matches!(&self.kind, Kind::Read(run, _) if run.is_abandoned())
     }
 
     /// Returns the next attempt of the request.
-    pub(super) fn attempt(&mut self, id: u64, sent_at: u64) -> Question {
-        let mut head = RequestHead {
+    pub(super) fn attempt(&self, batcher: &mut Batcher<Run>, id: u64, sent_at: u64) -> Question {
+        let head = |operation, client| RequestHead {
             id,
-            group: self.lane.group.0,
-            operation: BATCH,
+            group: self.group.0,
+            operation,
             sent_at,
-            client: self.sender.identity,
+            client,
             ..RequestHead::default()
         };
-        if self.lane.is_read {
+        let head = match &self.kind {
             // If the operation is really a write, the group refuses it for lack of a session, so
             // repeating this query cannot execute anything twice.
-            head.operation = self.run.commands.get(0).0;
-            head = Session::default().label(head);
-        } else {
-            head = self.sender.session.label(head);
-            self.sender.session.sending(true);
-        }
+            Kind::Read(run, client) => {
+                Session::default().label(head(run.commands.get(0).0, *client))
+            }
+            Kind::Batch(batch) => {
+                let sender = &mut batcher.senders[batch.sender];
+                sender.session.sending(true);
+                sender.session.label(head(BATCH, sender.client))
+            }
+        };
         Question {
             head,
             body: self.body.clone(),
@@ -124,77 +139,126 @@ impl Flight {
         }
     }
 
-    /// Takes the reply to the latest attempt.
-    pub(super) fn hear(&mut self, head: &ReplyHead, body: Bytes) -> Next {
-        if self.lane.is_read {
-            return self.hear_read(head, body);
+    /// Records that the latest attempt has not left this process.
+    pub(super) fn unsent(&self, batcher: &mut Batcher<Run>) {
+        if let Some(at) = self.sender() {
+            batcher.senders[at].session.unsent();
         }
-        match (self.sender.session.hear(head), head.status) {
-            (Heard::Again, _) => return Next::GoOn,
-            (Heard::RefusedInDoubt, _) if !self.is_emptied => {
-                self.is_emptied = true;
-                self.set_body(self.run.commands.payload(0..0));
-                return Next::GoOn;
+    }
+
+    /// Takes the reply to the latest attempt.
+    pub(super) fn hear(
+        &mut self,
+        batcher: &mut Batcher<Run>,
+        head: &ReplyHead,
+        body: Bytes,
+    ) -> Next {
+        let batch = match &mut self.kind {
+            Kind::Read(run, _) => return hear_read(run, head, body),
+            Kind::Batch(batch) => batch,
+        };
+        let sender = &mut batcher.senders[batch.sender];
+        let (heard, items) = (sender.session.hear(head), sender.items);
+        let is_stuck = batch.busy >= BUSY_MAX && items > 1 && !sender.session.may_be_executed();
+        match (heard, head.status) {
+            (Heard::Again, _) => return Next::SendAnew,
+            (Heard::RefusedInDoubt, _) if !batch.is_emptied => {
+                batch.is_emptied = true;
+                let body = Commands::default().payload(0..0);
+                (self.crc, self.body) = (crc(&body), body.into());
+                return Next::SendAnew;
             }
-            (Heard::RefusedInDoubt | Heard::Unknown, _) => {
-                (self.run.replies).fail(self.count, CallError::OutcomeUnknown);
-            }
-            (_, Status::Ok) => self.executed(body),
-            (_, Status::Busy) if self.is_stuck() => self.count_max = self.count.div_ceil(2),
+            (Heard::RefusedInDoubt | Heard::Unknown, _) => fail(sender, CallError::OutcomeUnknown),
+            (_, Status::Ok) => executed(sender, batch.is_emptied, &body),
+            (_, Status::Busy) if is_stuck => return halve(batcher, batch.sender),
             (_, status) if is_passing(status) => {
-                self.busy += u32::from(status == Status::Busy);
+                batch.busy += u32::from(status == Status::Busy);
                 return Next::Repeat;
             }
             (_, status @ (Status::UnknownGroup | Status::StorageFull)) => {
-                self.give_up(CallError::Refused(status));
+                self.give_up(batcher, CallError::Refused(status));
+                return Next::End;
             }
-            (_, status) => {
-                self.count_max = self.count.div_ceil(2);
-                (self.run.replies).fail(usize::from(self.count == 1), CallError::Refused(status));
-            }
+            (_, _) if items > 1 => return halve(batcher, batch.sender),
+            (_, status) => fail(sender, CallError::Refused(status)),
         }
-        self.begin();
-        Next::GoOn
+        let runs = batcher.end(batch.sender, false);
+        batcher.put_back(runs.into_iter().filter_map(Run::sendable).collect());
+        Next::End
     }
 
-    fn is_stuck(&self) -> bool {
-        self.busy >= BUSY_MAX && self.count > 1 && !self.sender.session.may_be_executed()
-    }
-
-    fn hear_read(&mut self, head: &ReplyHead, body: Bytes) -> Next {
-        let whole = Some(0..body.len());
-        match (Session::default().hear(head), head.status) {
-            (Heard::Again, _) => self.give_up(CallError::Refused(Status::UnknownOperation)),
-            (_, Status::Ok) => self.run.replies.push(body, vec![whole]),
-            (_, status) if is_passing(status) => return Next::Repeat,
-            (_, status) => self.give_up(CallError::Refused(status)),
-        }
-        Next::GoOn
-    }
-
-    fn executed(&mut self, body: Bytes) {
-        let counts = usize::from(!self.is_emptied)..=self.count;
-        let ranges = batch::replies(&body).filter(|ranges| counts.contains(&ranges.len()));
-        let Some(ranges) = ranges.filter(|_| self.sender.session.is_open()) else {
-            // The reply is not that of a batch, so the state machine has treated the batch as one
-            // of its own commands.
-            return (self.run.replies).fail(self.count, CallError::OutcomeUnknown);
+    /// Fails all commands of the request's runs. A command that an attempt may have executed gets `OutcomeUnknown`.
+    pub(super) fn give_up(&mut self, batcher: &mut Batcher<Run>, error: CallError) {
+        let at = match &mut self.kind {
+            Kind::Read(run, _) => return run.replies.fail(1, error),
+            Kind::Batch(batch) => batch.sender,
         };
+        if batcher.senders[at].session.may_be_executed() {
+            fail(&mut batcher.senders[at], CallError::OutcomeUnknown);
+        }
+        for mut run in batcher.end(at, false) {
+            let left = run.left();
+            run.replies.fail(left, error);
+        }
+    }
+}
+
+fn body_of(sender: &Sender<Run>) -> Vec<u8> {
+    if let [run] = &sender.calls[..] {
+        let first = run.replies.len();
+        return run.commands.payload(first..first + sender.items);
+    }
+    let mut joined = Commands::default();
+    for run in &sender.calls {
+        joined.extend(&run.commands, run.replies.len()..run.commands.len());
+    }
+    joined.payload(0..joined.len())
+}
+
+fn hear_read(run: &mut Run, head: &ReplyHead, body: Bytes) -> Next {
+    let whole = std::iter::once(Some(0..body.len()));
+    match (Session::default().hear(head), head.status) {
+        (Heard::Again, _) => (run.replies).fail(1, CallError::Refused(Status::UnknownOperation)),
+        (_, Status::Ok) => run.replies.push(body, whole),
+        (_, status) if is_passing(status) => return Next::Repeat,
+        (_, status) => run.replies.fail(1, CallError::Refused(status)),
+    }
+    Next::End
+}
+
+fn halve(batcher: &mut Batcher<Run>, sender: usize) -> Next {
+    let items = batcher.senders[sender].items;
+    let runs = batcher.end(sender, false);
+    batcher.halve(runs, items);
+    Next::End
+}
+
+/// Fails the commands that are in a sender's batch.
+fn fail(sender: &mut Sender<Run>, error: CallError) {
+    for run in &mut sender.calls {
+        let count = run.left().min(sender.items);
+        run.replies.fail(count, error);
+    }
+}
+
+/// Gives the commands of a sender's batch their replies. The group may have executed only the first of them.
+fn executed(sender: &mut Sender<Run>, is_emptied: bool, body: &Bytes) {
+    let counts = usize::from(!is_emptied)..=sender.items;
+    let ranges = batch::replies(body).filter(|ranges| counts.contains(&ranges.len()));
+    let Some(ranges) = ranges.filter(|_| sender.session.is_open()) else {
+        // The reply is not that of a batch, so the state machine has treated the batch as one of its own commands.
+        return fail(sender, CallError::OutcomeUnknown);
+    };
+    let (count, mut ranges) = (ranges.len(), ranges.into_iter());
+    for run in &mut sender.calls {
+        let left = run.left();
+        run.replies.push(body.clone(), ranges.by_ref().take(left));
         // Limit the next batch by the size of these replies. If the next batch's replies did not fit, its remaining
         // commands would have to be sent and logged a second time.
-        self.count_max = match body.len() > KEPT_BYTES_MAX / 3 {
-            true => ranges.len(),
-            false => self.count_max.saturating_mul(2),
+        let items_max = &mut run.allowance().items_max;
+        *items_max = match body.len() > KEPT_BYTES_MAX / 3 {
+            true => count,
+            false => items_max.saturating_mul(2),
         };
-        self.run.replies.push(body, ranges);
-    }
-
-    /// Fails the remaining commands. A command that an attempt may have executed gets `OutcomeUnknown`.
-    pub(super) fn give_up(&mut self, error: CallError) {
-        if self.sender.session.may_be_executed() {
-            (self.run.replies).fail(self.count, CallError::OutcomeUnknown);
-        }
-        let left = self.run.left();
-        self.run.replies.fail(left, error);
     }
 }

@@ -1,5 +1,4 @@
-//! The thread of a batching client. It sends each *run* (a list of commands) to the leader of the run's group until the
-//! run is answered.
+//! The thread of a batching client. It sends each batch and each read to the leader of its group until it is answered.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,26 +7,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use machine::caller::Caller;
-use machine::ids::{NodeId, Time};
+use machine::ids::{GroupId, NodeId, Time};
 use machine::sessions::WANTS_SESSION;
 use mio::{Events, Poll};
 use net::request::{ReplyHead, Status};
 
+use crate::client::batcher::Batcher;
 use crate::client::batching::CallError;
-use crate::client::batching::calls::{Calls, Lane};
-use crate::client::batching::flight::{Flight, Next, Sender};
+use crate::client::batching::calls::{Calls, Lane, Run};
+use crate::client::batching::flight::{Flight, Next};
 use crate::client::discovery::Discovery;
 use crate::client::leaders::{Attempts, Leaders, Outcome};
 use crate::client::nanos;
-use crate::client::queue::{Queue, next_identity, random_identity};
+use crate::client::queue::{Queue, random_identity};
 use crate::client::search::{OVERDUE_NS, Search};
-use crate::client::session::Session;
 use crate::client::upstreams::Upstreams;
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 
-/// The most requests that are in flight to one group. Each write among them has its own session.
-const WRITES_MAX: usize = 4;
+/// The most reads that are in flight to one group.
 const READS_MAX: usize = 256;
 /// The time after which a request is sent again, to another node if possible. The time doubles up to the maximum, so
 /// that even a slow group eventually answers in time.
@@ -36,16 +34,16 @@ const PATIENCE_NS_MAX: u64 = 32_000_000_000;
 /// How often the worker looks for overdue requests and dead connections.
 const LOOK_NS: u64 = 50_000_000;
 
-/// A run of commands in flight, together with the state of its search for the group's leader.
+/// A request in flight, together with the state of its search for the group's leader.
 struct Trip {
     flight: Flight,
     attempts: Attempts,
-    /// The time at which its request was first sent.
+    /// The time at which it was first sent.
     began: Time,
     patience_ns: u64,
 }
 
-/// A run of commands whose latest request was sent and waits for its reply.
+/// A request whose latest attempt was sent and waits for its reply.
 struct Sent {
     trip: Trip,
     node: NodeId,
@@ -53,12 +51,10 @@ struct Sent {
     at: Time,
 }
 
-/// The number of runs in flight and the idle sessions that can be reused. Each group has one `Usage` for reads and one
-/// for writes.
-#[derive(Default)]
-struct Usage {
-    flights: usize,
-    idle: Vec<Sender>,
+/// The writes that the worker has taken for one group, and the number of its reads in flight.
+struct Group {
+    batcher: Batcher<Run>,
+    reads: usize,
 }
 
 /// The state that the thread owns.
@@ -72,13 +68,14 @@ pub(super) struct Worker {
     upstreams: Upstreams,
     leaders: Leaders,
     search: Search,
-    lanes: BTreeMap<Lane, Usage>,
+    groups: BTreeMap<GroupId, Group>,
     /// The attempts in flight by their ids, and the trips that wait for the time of their next attempt.
     sent: BTreeMap<u64, Sent>,
     due: Vec<(Time, Trip)>,
     last_id: u64,
-    last_identity: u128,
-    /// True if a run has ended since the queue was last looked at.
+    /// The random client id of all reads, from which the client ids of the sessions are derived.
+    identity: u128,
+    /// True if a request has ended since the queue was last looked at.
     has_ended: bool,
     swept_at: Time,
 }
@@ -94,11 +91,11 @@ impl Worker {
             leaders: Leaders::default(),
             search: discovery.search(),
             layout: discovery.layout,
-            lanes: BTreeMap::new(),
+            groups: BTreeMap::new(),
             sent: BTreeMap::new(),
             due: Vec::new(),
             last_id: 0,
-            last_identity: random_identity()?,
+            identity: random_identity()?,
             has_ended: false,
             swept_at: Time(0),
         })
@@ -117,6 +114,7 @@ impl Worker {
             }
             self.take_runs(now);
             self.send(now);
+            self.announce_room();
             let timeout = self.timeout();
             let polled = self.poll.poll(&mut events, timeout);
             if polled.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {
@@ -133,37 +131,73 @@ impl Worker {
         Some(Duration::from_nanos(next.since(SystemClock.now())))
     }
 
+    fn group(&mut self, id: GroupId) -> &mut Group {
+        let identity = self.identity.wrapping_add(u128::from(id.0) << 64);
+        self.groups.entry(id).or_insert_with(|| Group {
+            batcher: Batcher::new(identity, self.queue.queued()),
+            reads: 0,
+        })
+    }
+
     fn take_runs(&mut self, now: Time) {
-        let free = |lane: Lane| {
-            let most = if lane.is_read { READS_MAX } else { WRITES_MAX };
-            most - self.lanes.get(&lane).map_or(0, |usage| usage.flights)
+        // While a group has no idle session, its writes stay in the queue, where further commands join them.
+        let free = |lane: Lane| match self.groups.get(&lane.group) {
+            group if lane.is_read => READS_MAX - group.map_or(0, |group| group.reads),
+            Some(group) if group.batcher.idle().is_none() => 0,
+            _ => usize::MAX,
         };
         let mut waiting = self.queue.lock();
-        let (runs, room) = waiting.calls.take(free);
+        let runs = waiting.calls.take(free);
         waiting.awaits_call = true;
         drop(waiting);
-        drop(room);
         self.has_ended = false;
+        let mut written = Vec::new();
         for (lane, run) in runs {
-            let usage = self.lanes.entry(lane).or_default();
-            usage.flights += 1;
-            let sender = usage.idle.pop().unwrap_or_else(|| Sender {
-                identity: next_identity(&mut self.last_identity),
-                session: Session::default(),
-            });
-            self.go_on(Flight::new(lane, run, sender), now);
+            if !lane.is_read {
+                self.group(lane.group).batcher.queue.extend(run.sendable());
+                written.push(lane.group);
+            } else if let Some(flight) = Flight::of_read(lane.group, run, self.identity) {
+                self.group(lane.group).reads += 1;
+                self.start(flight, now);
+            }
+        }
+        written.dedup();
+        for group in written {
+            let idle = self.group(group).batcher.idle();
+            self.start_batches(group, idle, now);
         }
     }
 
-    /// Plans the next request of a run, or delivers its replies.
-    fn go_on(&mut self, flight: Flight, now: Time) {
-        if flight.run.left() == 0 {
-            let usage = self.lanes.entry(flight.lane).or_default();
-            usage.flights -= 1;
-            usage.idle.push(flight.sender);
-            self.has_ended = true;
-            return;
+    fn announce_room(&self) {
+        let room = (self.queue.lock().calls.room).take_if(|_| self.queue.room() > 0);
+        drop(room);
+    }
+
+    /// Gives the group's queued runs to its idle senders, beginning with the sender `idle`.
+    fn start_batches(&mut self, group: GroupId, mut idle: Option<usize>, now: Time) {
+        while let Some(at) = idle
+            && let Some(flight) = Flight::of_batch(group, &mut self.group(group).batcher, at, now)
+        {
+            self.start(flight, now);
+            idle = self.group(group).batcher.idle();
         }
+    }
+
+    fn end(&mut self, flight: Flight, now: Time) {
+        self.has_ended = true;
+        match flight.sender() {
+            // The rest of a run goes out in the same session, so that no late attempt of this batch can overtake it.
+            Some(at) => self.start_batches(flight.group, Some(at), now),
+            None => self.group(flight.group).reads -= 1,
+        }
+    }
+
+    fn give_up(&mut self, mut flight: Flight, error: CallError, now: Time) {
+        flight.give_up(&mut self.group(flight.group).batcher, error);
+        self.end(flight, now);
+    }
+
+    fn start(&mut self, flight: Flight, now: Time) {
         let trip = Trip {
             flight,
             attempts: Attempts::default(),
@@ -177,19 +211,19 @@ impl Worker {
     fn send(&mut self, now: Time) {
         self.cores.extend(self.upstreams.take_cores());
         for (_, mut trip) in Vec::from_iter(self.due.extract_if(.., |(at, _)| *at <= now)) {
-            let lane = trip.flight.lane;
-            if lane.is_read && trip.flight.run.is_abandoned() {
-                trip.flight.give_up(CallError::Closed);
-                self.go_on(trip.flight, now);
+            if trip.flight.is_needless() {
+                self.give_up(trip.flight, CallError::Closed, now);
                 continue;
             }
-            let node = (self.leaders).next_node(lane.group, &self.layout, &mut trip.attempts);
+            let group = trip.flight.group;
+            let node = (self.leaders).next_node(group, &self.layout, &mut trip.attempts);
             let index = self.layout.nodes.iter().position(|one| one.id == node.0);
             let index = index.expect("a leader is one of the layout's nodes");
             let cores = self.cores.get(&index).copied().unwrap_or(self.layout.cores);
-            let upstream = (self.upstreams).of(index, net::placement::core_of(lane.group.0, cores));
+            let upstream = (self.upstreams).of(index, net::placement::core_of(group.0, cores));
             self.last_id += 1;
-            let question = trip.flight.attempt(self.last_id, now.0);
+            let id = self.last_id;
+            let question = (trip.flight).attempt(&mut self.group(group).batcher, id, now.0);
             let sent = Sent {
                 trip,
                 node,
@@ -198,7 +232,7 @@ impl Worker {
             };
             let registry = self.poll.registry();
             if (self.upstreams).queue_for(self.caller, upstream, question, registry, now) {
-                self.sent.insert(self.last_id, sent);
+                self.sent.insert(id, sent);
             } else {
                 self.unsent(sent, now);
             }
@@ -222,10 +256,11 @@ impl Worker {
     }
 
     fn answer(&mut self, mut sent: Sent, head: &ReplyHead, body: Bytes, now: Time) {
-        let (group, node) = (sent.trip.flight.lane.group, sent.node);
+        let (group, node) = (sent.trip.flight.group, sent.node);
         let leads = head.leader == node.0 && matches!(head.status, Status::Ok | Status::Busy);
-        match sent.trip.flight.hear(head, body) {
-            Next::GoOn => self.go_on(sent.trip.flight, now),
+        match (sent.trip.flight).hear(&mut self.group(group).batcher, head, body) {
+            Next::End => self.end(sent.trip.flight, now),
+            Next::SendAnew => self.start(sent.trip.flight, now),
             Next::Repeat => {
                 let knows = |leader| self.search.knows(&self.layout, leader);
                 let outcome = Outcome::of(node, Some(head), knows);
@@ -240,17 +275,18 @@ impl Worker {
 
     fn repeat(&mut self, sent: Sent, outcome: Outcome, now: Time) {
         let Sent { mut trip, node, .. } = sent;
-        let group = trip.flight.lane.group;
+        let group = trip.flight.group;
         let pause = (self.leaders).record(group, node, outcome, &mut trip.attempts);
         self.due.push((now.plus(nanos(pause)), trip));
     }
 
-    fn unsent(&mut self, mut sent: Sent, now: Time) {
-        sent.trip.flight.sender.session.unsent();
+    fn unsent(&mut self, sent: Sent, now: Time) {
+        let flight = &sent.trip.flight;
+        flight.unsent(&mut self.group(flight.group).batcher);
         self.repeat(sent, Outcome::Failed(now), now);
     }
 
-    /// Drops a connection. If the nodes refuse the client permanently, all runs in flight fail.
+    /// Drops a connection. If the nodes refuse the client permanently, all requests in flight fail.
     fn lose(&mut self, upstream: usize, now: Time) {
         self.upstreams.lose(upstream, now);
         let refusal = self.upstreams.take_refusal();
@@ -259,9 +295,8 @@ impl Worker {
             self.repeat(sent, Outcome::Failed(now), now);
         }
         if let Some(refusal) = refusal {
-            for (_, mut trip) in std::mem::take(&mut self.due) {
-                trip.flight.give_up(CallError::NotAdmitted(refusal));
-                self.go_on(trip.flight, now);
+            for (_, trip) in std::mem::take(&mut self.due) {
+                self.give_up(trip.flight, CallError::NotAdmitted(refusal), now);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Tests that slow reads hold up no other call.
+//! Tests of the dispatcher's use of its sessions.
 
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 
@@ -9,10 +9,9 @@ const SLOW: Time = Time(SLOW_READ_NS);
 
 fn with_sessions() -> Dispatcher {
     let mut dispatcher = Dispatcher::new(1, Way::Gateway);
-    dispatcher
-        .sessions
-        .iter_mut()
-        .for_each(|session| session.number = 1);
+    for sender in &mut dispatcher.batcher.senders {
+        sender.session.open(1, 0);
+    }
     dispatcher
 }
 
@@ -61,7 +60,7 @@ fn a_read_does_not_wait_behind_all_reads_of_another_caller() {
     let [busy, quiet] = ["client/busy", "client/quiet"].map(Caller::new);
     for (id, caller) in (0_u128..).zip([busy, busy, busy, busy, busy, quiet]) {
         let (mut call, read) = QueuedCall::new::<u8>(LOOKUP_TRANSFERS, id.to_le_bytes().to_vec());
-        (call.caller, call.calls_max) = (caller, 1);
+        (call.caller, call.allowance.items_max) = (caller, 1);
         dispatcher.take(call);
         reads.push(read);
     }
@@ -85,6 +84,23 @@ fn a_new_session_is_registered_when_stalled_writes_have_all_others() {
         let next = dispatcher.next_request(Time(now));
         assert_eq!(next.map(|one| one.request.operation), expected);
     }
+}
+
+#[test]
+fn a_session_whose_request_numbers_are_used_up_is_replaced() {
+    let mut dispatcher = with_sessions();
+    dispatcher.batcher.senders[0].session.open(1, u32::MAX - 1);
+    let read = look_up(&mut dispatcher, 1);
+    let last = dispatcher.next_request(Time(0)).expect("a call waits");
+    assert_eq!(last.request.number, u32::MAX);
+    drop(read);
+    dispatcher.way = Way::Direct;
+    assert_eq!(dispatcher.sweep(Time(0)), [last.request.client]);
+
+    let _read = look_up(&mut dispatcher, 2);
+    let next = dispatcher.next_request(Time(0)).expect("a call waits");
+    assert_eq!(next.request.operation, REGISTER);
+    assert_ne!(next.request.client, last.request.client);
 }
 
 #[test]
@@ -118,6 +134,8 @@ fn writes_to_a_silent_group_take_no_further_session_until_it_answers() {
         .take(probe.client)
         .expect("it is in flight");
     dispatcher.end(answered, Ok(Vec::new()));
-    dispatcher.silent_groups.release(&mut dispatcher.queue);
+    dispatcher
+        .silent_groups
+        .release(&mut dispatcher.batcher.queue);
     assert_eq!(sent(&mut dispatcher, now), [(CREATE_TRANSFERS, true)]);
 }
