@@ -1,6 +1,6 @@
 //! Renders reports as one HTML page, which has no scripts and loads no other file.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::SavedReport;
 use super::plot::{Axis, PlotLine, bars, lines};
@@ -88,7 +88,7 @@ pub(crate) fn over_time(text: &str, transfers: &[u64], worst_ms: &[u64]) -> Stri
     page(text, &plots)
 }
 
-fn page(text: &str, plots: &Markup) -> String {
+fn page(text: &str, plots: &Html) -> String {
     let title = text.lines().next().unwrap_or_default();
     let page = html! {
         (DOCTYPE)
@@ -97,7 +97,7 @@ fn page(text: &str, plots: &Markup) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                style { (PreEscaped(include_str!("report.css"))) }
+                style { (Html::from_already_escaped_const(include_str!("report.css"))) }
             }
             body {
                 h1 { (title) }
@@ -110,7 +110,7 @@ fn page(text: &str, plots: &Markup) -> String {
     page.into_string() + "\n"
 }
 
-fn against_load(sweep: &Sweep) -> Markup {
+fn against_load(sweep: &Sweep) -> Html {
     let line = |name: &str, latency: &dyn Fn(&Step) -> Option<u64>| {
         let point = |step: &Step| Some((step.offered_tx_per_s, latency(step)? as f64));
         (

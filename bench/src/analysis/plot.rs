@@ -1,6 +1,6 @@
 //! Draws line charts and bar charts as SVG.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 300.0;
@@ -62,7 +62,7 @@ impl Axis {
 pub(super) type PlotLine = (String, Vec<(f64, f64)>);
 
 /// Draws a line chart with a legend, or nothing if there are no points. The lines differ in colour and dash pattern.
-pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[PlotLine]) -> Markup {
+pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[PlotLine]) -> Html {
     let points = lines.iter().flat_map(|(_, points)| points);
     if points.clone().next().is_none() {
         return html! {};
@@ -106,7 +106,7 @@ pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[PlotLine]) -
 }
 
 /// Draws a bar chart. Each row has a name, a value, and the text that shows the value.
-pub(super) fn bars(title: &str, rows: &[(String, f64, String)]) -> Markup {
+pub(super) fn bars(title: &str, rows: &[(String, f64, String)]) -> Html {
     let highest = rows
         .iter()
         .map(|row| row.1)

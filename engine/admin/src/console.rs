@@ -14,7 +14,7 @@ mod pictures;
 mod times;
 mod verdict;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use node::monitor::load::CoreLoad;
 use node::monitor::{BUCKET_BOUNDS_NS, Monitor};
 
@@ -26,7 +26,7 @@ use crate::watch::Watch;
 use crate::words::{display_nanos, timestamp};
 
 /// The path of a page, its title, and the function that renders its content.
-type Page = (&'static str, &'static str, fn(&View<'_>) -> Markup);
+type Page = (&'static str, &'static str, fn(&View<'_>) -> Html);
 
 pub(crate) const PAGES: [Page; 7] = [
     ("/", "Overview", overview::page),
@@ -125,7 +125,7 @@ pub(crate) fn page(
     Some(frame(&view, name, &content(&view)).into_string())
 }
 
-fn frame(view: &View<'_>, name: &str, content: &Markup) -> Markup {
+fn frame(view: &View<'_>, name: &str, content: &Html) -> Html {
     let (identity, path) = (&view.watch.reading.identity, view.request.path);
     let (headline, verdict) = verdict::render(view, path == "/");
     html! {
@@ -166,16 +166,16 @@ fn frame(view: &View<'_>, name: &str, content: &Markup) -> Markup {
     }
 }
 
-fn tab(to: &str, name: &str, is_current: bool) -> Markup {
+fn tab(to: &str, name: &str, is_current: bool) -> Html {
     html! { a href=(to) aria-current=[is_current.then_some("page")] { (name) } }
 }
 
-fn card(title: &str, aside: &Markup, content: &Markup) -> Markup {
+fn card(title: &str, aside: &Html, content: &Html) -> Html {
     html! { section.card { div.head { h2 { (title) } (aside) } (content) } }
 }
 
 /// Renders a table that scrolls sideways on a narrow screen, also by keyboard.
-fn table(label: &str, columns: &[&str], rows: &Markup) -> Markup {
+fn table(label: &str, columns: &[&str], rows: &Html) -> Html {
     html! {
         div.scroll tabindex="0" role="group" aria-label=(label) {
             table {
@@ -186,7 +186,7 @@ fn table(label: &str, columns: &[&str], rows: &Markup) -> Markup {
     }
 }
 
-fn badge(tone: &str, word: &str) -> Markup {
+fn badge(tone: &str, word: &str) -> Html {
     html! { span class={ "badge " (tone) } { (word) } }
 }
 

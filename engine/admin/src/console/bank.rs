@@ -3,7 +3,7 @@
 //! The map shows the links of only one region, because the 190 links of twenty regions would cover it.
 //! That region is this node's, unless the query selects another.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node::telemetry::bank::{Bank, Health, RegionView};
 
 use crate::bank::{cause, headline, of_nodes, open_payments, rate};
@@ -16,7 +16,7 @@ const FRAME: Point = (960.0, 440.0);
 const LABEL_HEIGHT: f64 = 20.0;
 const LETTER_WIDTH: f64 = 7.2;
 
-pub(super) fn page(view: &View<'_>) -> Markup {
+pub(super) fn page(view: &View<'_>) -> Html {
     let Some(bank) = &view.watch.reading.bank else {
         return html! { section.card { p { "This node is in no region, or is still starting. " code { "--map" } " makes it part of a bank." } } };
     };
@@ -61,7 +61,7 @@ fn label(bank: &Bank, from: &RegionView, region: &RegionView) -> String {
     }
 }
 
-fn map(bank: &Bank, from: &RegionView) -> Markup {
+fn map(bank: &Bank, from: &RegionView) -> Html {
     let is_on_earth = |(north, east): &Point| north.abs() <= 90.0 && east.abs() <= 180.0;
     let located = bank
         .regions
@@ -129,7 +129,7 @@ fn map(bank: &Bank, from: &RegionView) -> Markup {
     }
 }
 
-fn regions(bank: &Bank, from: &RegionView) -> Markup {
+fn regions(bank: &Bank, from: &RegionView) -> Html {
     let mut regions = Vec::from_iter(&bank.regions);
     regions.sort_by_key(|region| region.health == Health::Healthy);
     let rows = html! {

@@ -2,7 +2,7 @@
 //! history, peers and settings.
 
 use log::Level;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::SECOND;
 use crate::console::{ROWS, View, badge, card, or_dash, pictures, tab, table, time};
@@ -11,7 +11,7 @@ use crate::reading::{Counters, Space};
 use crate::watch::STUCK_NS;
 use crate::words::{display_size, lasting, percent, thousands};
 
-pub(super) fn events(view: &View<'_>) -> Markup {
+pub(super) fn events(view: &View<'_>) -> Html {
     let level = view
         .request
         .parameter("level")
@@ -37,7 +37,7 @@ pub(super) fn events(view: &View<'_>) -> Markup {
     card("Events on this node, newest first", &choices, &content)
 }
 
-pub(super) fn lines(lines: &[Line]) -> Markup {
+pub(super) fn lines(lines: &[Line]) -> Html {
     html! {
         @if lines.is_empty() { p.soft { "None." } }
         ol.events {
@@ -53,7 +53,7 @@ pub(super) fn lines(lines: &[Line]) -> Markup {
     }
 }
 
-pub(super) fn node(view: &View<'_>) -> Markup {
+pub(super) fn node(view: &View<'_>) -> Html {
     let (watch, reading) = (view.watch, &view.watch.reading);
     let row = |name: &str, share: f64, note: String| {
         html! { tr { th scope="row" { (name) } td.wide { (percent(share)) (pictures::gauge(share)) } td { (note) } } }
@@ -112,7 +112,7 @@ pub(super) fn node(view: &View<'_>) -> Markup {
 
 /// Returns the cards that say where past transfers are stored, and what reading and storing them has
 /// cost.
-fn history(counters: &Counters) -> Markup {
+fn history(counters: &Counters) -> Html {
     let row = |name: &str, value: String| html! { tr { th scope="row" { (name) } td { (value) } } };
     let locations = html! {
         (row("in memory only", thousands(counters.rows_in_memory)))

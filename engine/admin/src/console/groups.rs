@@ -1,6 +1,6 @@
 //! The console's list of this node's groups, with filters and a hundred groups per page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node::monitor::{GroupReport, Monitor, TableFill};
 
 use crate::access::Request;
@@ -62,7 +62,7 @@ fn fullest(group: &GroupReport) -> Option<&TableFill> {
         .max_by(|one, other| share(one).total_cmp(&share(other)))
 }
 
-pub(super) fn page(view: &View<'_>) -> Markup {
+pub(super) fn page(view: &View<'_>) -> Html {
     let Selection { show, rows, next } = match Selection::of(view.request, view.monitor) {
         Ok(selection) => selection,
         Err(why) => {
@@ -96,7 +96,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     card("Groups on this node", &choices, &content)
 }
 
-fn row(group: &GroupReport) -> Markup {
+fn row(group: &GroupReport) -> Html {
     let (tone, word) = match group.spare_voters {
         _ if group.is_damaged => ("bad", "damaged"),
         _ if group.leader.is_none() => ("bad", "no leader"),

@@ -1,11 +1,11 @@
 //! The console page that shows the load of each node, core, group and ledger.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::console::{ROWS, View, card, table};
 use crate::load::{ClusterLoad, LoadTable};
 
-pub(super) fn page(view: &View<'_>) -> Markup {
+pub(super) fn page(view: &View<'_>) -> Html {
     let reports = view
         .nodes
         .iter()
@@ -21,7 +21,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     }
 }
 
-fn content(load: &LoadTable) -> Markup {
+fn content(load: &LoadTable) -> Html {
     let rows = html! {
         @for row in &load.rows {
             tr { th scope="row" { (row[0]) } @for cell in &row[1..] { td { (cell) } } }

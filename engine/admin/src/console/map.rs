@@ -7,7 +7,7 @@
 
 use std::f64::consts::TAU;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::console::{Node, View, time};
 
@@ -66,7 +66,7 @@ impl Projection {
         )
     }
 
-    pub(super) fn land(&self) -> Markup {
+    pub(super) fn land(&self) -> Html {
         let (x, y) = self.point(0.0, 0.0);
         let transform = format!(
             "translate({x:.1} {y:.1}) scale({:.4} {:.4})",
@@ -95,7 +95,7 @@ fn markers<'a>(located: impl Iterator<Item = (&'a Node<'a>, (f64, f64))>) -> Vec
     markers
 }
 
-pub(super) fn render(view: &View<'_>) -> Markup {
+pub(super) fn render(view: &View<'_>) -> Html {
     let located = || {
         view.nodes
             .iter()
@@ -179,7 +179,7 @@ impl Marker<'_> {
         }
     }
 
-    fn render(&self, has_text: bool) -> Markup {
+    fn render(&self, has_text: bool) -> Html {
         let states = || self.nodes.iter().map(|node| node.state());
         let worst = ["bad", "warn"]
             .into_iter()

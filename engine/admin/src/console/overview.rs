@@ -2,7 +2,7 @@
 //! write, and the latest events.
 
 use log::Level;
-use maud::{Markup, html};
+use maud::{Html, html};
 use node::monitor::Stage;
 
 use crate::console::{View, badge, card, details, map, or_dash, pictures, table, time, times};
@@ -11,7 +11,7 @@ use crate::histogram::quantile;
 use crate::watch::Point;
 use crate::words::{count, lasting, percent, thousands};
 
-pub(super) fn page(view: &View<'_>) -> Markup {
+pub(super) fn page(view: &View<'_>) -> Html {
     let groups = &view.watch.reading.groups;
     let led = html! { a href="groups" { (thousands(groups.leaders.values().sum())) " of " (count(groups.total, "group")) " led" } };
     let events = details::lines(&events::recent(Level::Info, 0, 5));
@@ -30,8 +30,8 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     }
 }
 
-fn tiles(view: &View<'_>) -> Markup {
-    let tile = |title: &str, figure: String, picture: Markup, note: String| {
+fn tiles(view: &View<'_>) -> Html {
+    let tile = |title: &str, figure: String, picture: Html, note: String| {
         html! { section.card { h2 { (title) } p.figure { (figure) } (picture) p.soft { (note) } } }
     };
     let (work, rate): (_, fn(&Point) -> u64) = match view.watch.reading.has_ledger() {
@@ -95,7 +95,7 @@ fn fullest(view: &View<'_>) -> (f64, String) {
 }
 
 /// Renders the counters of an application, if it has any.
-fn counters(view: &View<'_>) -> Markup {
+fn counters(view: &View<'_>) -> Html {
     let application = view.watch.reading.application.as_ref();
     let Some(application) = application.filter(|it| !it.counters.is_empty()) else {
         return html! {};
@@ -114,7 +114,7 @@ fn counters(view: &View<'_>) -> Markup {
     card(&title, &html! { small { "on this node" } }, &content)
 }
 
-fn nodes(view: &View<'_>) -> Markup {
+fn nodes(view: &View<'_>) -> Html {
     let reading = &view.watch.reading;
     let rows = html! {
         @for node in &view.nodes {

@@ -1,20 +1,20 @@
 //! Small SVG charts for the console, which are hidden from screen readers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node::monitor::Buckets;
 
 use crate::troubles::CROWDED;
 use crate::words::ratio;
 
 /// Draws a horizontal bar that is filled to the fraction `share`.
-pub(super) fn bar(share: f64, tone: &str) -> Markup {
+pub(super) fn bar(share: f64, tone: &str) -> Html {
     html! {
         svg class={ "bar " (tone) } aria-hidden="true" { rect width=(format!("{:.1}%", 100.0 * share.clamp(0.0, 1.0))) height="100%" {} }
     }
 }
 
 /// Draws a bar of used capacity, whose colour changes when little is left.
-pub(super) fn gauge(share: f64) -> Markup {
+pub(super) fn gauge(share: f64) -> Html {
     let tone = match share {
         0.99.. => "bad",
         CROWDED.. => "warn",
@@ -24,7 +24,7 @@ pub(super) fn gauge(share: f64) -> Markup {
 }
 
 /// Draws a series of values over time, scaled from 0 to the highest value.
-pub(super) fn sparkline(values: &[u64]) -> Markup {
+pub(super) fn sparkline(values: &[u64]) -> Html {
     let (highest, last) = (
         values.iter().copied().max().unwrap_or(0),
         values.len().max(2) - 1,
@@ -41,7 +41,7 @@ pub(super) fn sparkline(values: &[u64]) -> Markup {
 }
 
 /// Draws a histogram with one column per bucket. A bucket with a single request stays visible.
-pub(super) fn columns(buckets: &Buckets) -> Markup {
+pub(super) fn columns(buckets: &Buckets) -> Html {
     let highest = buckets.counts.into_iter().max().unwrap_or(0);
     html! {
         svg.picture viewBox="0 0 200 100" preserveAspectRatio="none" aria-hidden="true" {

@@ -1,7 +1,7 @@
 //! The console's latency views: a comparison of the stages of a write, a histogram of each stage, and
 //! the slowest requests.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node::config::clock::SystemClock;
 use node::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage};
 
@@ -36,7 +36,7 @@ const fn meaning(view: &View<'_>, stage: Stage) -> &'static str {
 
 /// Renders the table of the stages of a write. The bars show means, because means add up to the
 /// total and percentiles do not.
-pub(super) fn way(view: &View<'_>) -> Markup {
+pub(super) fn way(view: &View<'_>) -> Html {
     let Some(whole) = mean(&view.stages[Stage::Server as usize]) else {
         return html! { p.soft { "No writes in the last minute." } };
     };
@@ -58,7 +58,7 @@ pub(super) fn way(view: &View<'_>) -> Markup {
     )
 }
 
-pub(super) fn page(view: &View<'_>) -> Markup {
+pub(super) fn page(view: &View<'_>) -> Html {
     let others = STAGES.into_iter().filter(|stage| *stage != Stage::Server);
     html! {
         p.soft { "Latency histograms of the last minute, summed over all nodes that answer. Slower requests are further right. "
@@ -86,7 +86,7 @@ fn time_of_day(nanos_ago: u64) -> String {
 }
 
 /// Renders the slowest requests of this node's gateway and HTTP API, if it has had any.
-fn slowest_at_front_ends(view: &View<'_>) -> Markup {
+fn slowest_at_front_ends(view: &View<'_>) -> Html {
     let now = SystemClock.now();
     let all = view.monitor.front_ends().slowest(None, now);
     let kinds = all.chunk_by(|one, next| one.kind == next.kind);
@@ -115,7 +115,7 @@ fn slowest_at_front_ends(view: &View<'_>) -> Markup {
 }
 
 /// Renders this node's slowest writes, and then its slowest reads.
-fn slowest(view: &View<'_>) -> Markup {
+fn slowest(view: &View<'_>) -> Html {
     let all = view.monitor.slow_requests();
     let kind = |is_read| {
         all.iter()
@@ -160,7 +160,7 @@ fn slowest(view: &View<'_>) -> Markup {
     card("This node's slowest requests", &export, &content)
 }
 
-fn chart(view: &View<'_>, stage: Stage) -> Markup {
+fn chart(view: &View<'_>, stage: Stage) -> Html {
     let buckets = &view.stages[stage as usize];
     html! {
         section.card {

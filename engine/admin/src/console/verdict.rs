@@ -1,6 +1,6 @@
 //! The top of every console page, which says whether payments work, what is wrong, and what to do.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node::monitor::Trouble;
 
 use crate::SECOND;
@@ -23,7 +23,7 @@ pub(super) fn own_troubles<'a>(node: &Node<'a>) -> impl Iterator<Item = &'a Trou
 
 /// Returns the headline and the HTML of the verdict. With `is_whole` the HTML also lists the
 /// troubles.
-pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
+pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Html) {
     let of_cluster = view
         .watch
         .troubles
@@ -121,7 +121,7 @@ fn is_bank_failing(view: &View<'_>) -> bool {
 }
 
 /// Renders the first trouble of one kind, and names the other nodes that have a trouble of that kind.
-fn item(kind: &[Found<'_>], wall: u64) -> Markup {
+fn item(kind: &[Found<'_>], wall: u64) -> Html {
     let (trouble, node) = kind[0];
     let others: Vec<String> = kind[1..]
         .iter()
