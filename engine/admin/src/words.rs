@@ -1,7 +1,5 @@
 //! Formats numbers, sizes and times for people.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 /// Formats a size in the largest binary unit that it reaches, as in `1.5 GiB`.
 pub fn display_size(bytes: u64) -> String {
     foundation::human::size(bytes)
@@ -53,7 +51,9 @@ pub(crate) fn ratio(part: u64, whole: u64) -> f64 {
 
 /// Formats nanoseconds since the Unix epoch as RFC 3339, with milliseconds.
 pub fn timestamp(wall_ns: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(wall_ns)).to_string()
+    let time =
+        jiff::Timestamp::from_nanosecond(wall_ns.into()).expect("it is before the year 2555");
+    format!("{time:.3}")
 }
 
 /// Returns whether a character can start a new line, control a terminal, or reorder the text

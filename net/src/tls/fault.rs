@@ -6,7 +6,6 @@
 
 use std::fmt;
 use std::io;
-use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::{AlertDescription, CertificateError, InvalidMessage, OtherError};
 
@@ -162,9 +161,9 @@ pub struct Date(pub u64);
 
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Clamp to the end of the year 9999, the last time that the format can represent.
-        let at = UNIX_EPOCH + Duration::from_secs(self.0.min(253_402_300_799));
-        write!(f, "{}", humantime::format_rfc3339_seconds(at))
+        let at =
+            (self.0.try_into().ok()).and_then(|second| jiff::Timestamp::from_second(second).ok());
+        write!(f, "{:.0}", at.unwrap_or(jiff::Timestamp::MAX))
     }
 }
 

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -280,19 +279,13 @@ fn decoded(text: &str) -> String {
     pairs.map(|pair| pair.0.into_owned()).collect()
 }
 
-fn time(second: u64) -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_secs(second)
+fn time(second: u64) -> jiff::Timestamp {
+    jiff::Timestamp::from_second(second as i64).expect("it is in range")
 }
 
 /// Formats a Unix time as an HTTP date, without the day of the week.
 fn http_date(second: u64) -> String {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
-    let text = humantime::format_rfc3339_seconds(time(second)).to_string();
-    let month: usize = text[5..7].parse().expect("a month");
-    let (year, day, clock) = (&text[..4], &text[8..10], &text[11..19]);
-    format!("{day} {} {year} {clock} GMT", MONTHS[month - 1])
+    time(second).strftime("%d %b %Y %T GMT").to_string()
 }
 
 fn refused(status: u16, code: &str) -> Reply {
@@ -443,7 +436,7 @@ impl Bucket {
         }
         let parameter = |name: &str| request.parameter(name);
         let entry = |tag: &str, key: &str, is_latest: bool, second: u64, bytes: usize| {
-            let date = humantime::format_rfc3339_millis(time(second));
+            let date = format!("{:.3}", time(second));
             format!(
                 "<{tag}><Key>{key}</Key><VersionId>{tag}</VersionId><IsLatest>{is_latest}</IsLatest>\
                  <LastModified>{date}</LastModified><Size>{bytes}</Size></{tag}>"
@@ -555,7 +548,7 @@ impl Bucket {
         let mut body = "<ListBucketResult>".to_owned();
         let mut last = "";
         for (key, object) in found.by_ref().take(PAGE) {
-            let date = humantime::format_rfc3339_seconds(time(object.written));
+            let date = time(object.written);
             let escaped = key.replace('&', "&amp;").replace('<', "&lt;");
             body += &format!(
                 "<Contents><Key>{escaped}</Key><Size>{}</Size><LastModified>{date}</LastModified></Contents>",

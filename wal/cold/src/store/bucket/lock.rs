@@ -8,7 +8,6 @@
 //!   objects unlocked.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
 
 use http::{Method, StatusCode};
 use object_store::path::Path;
@@ -19,9 +18,6 @@ use crate::store::task_summary::TaskSummary;
 use crate::store::{Outcome, StoreError};
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
-
-/// The start of the year 10000 in Unix seconds. RFC 3339 cannot express later dates.
-const YEAR_10000: u64 = 253_402_300_800;
 
 /// The error codes that servers send, with status 400, for a query that they do not know.
 const UNKNOWN_QUERY: [&str; 4] = [
@@ -43,13 +39,12 @@ pub(super) async fn lock(
     if end_of(signed, summary, path, version).await? >= until {
         return Ok(Outcome::Done);
     }
-    if until >= YEAR_10000 {
-        let why = format!("{summary}: the lock ends beyond the year 9999");
+    let Ok(date) = jiff::Timestamp::from_second(until.try_into().unwrap_or(i64::MAX)) else {
+        let why = format!("{summary}: the lock ends after 9999-12-30");
         return Err(StoreError::Denied(why));
-    }
+    };
     let body = format!(
-        "<Retention xmlns=\"{NAMESPACE}\"><Mode>COMPLIANCE</Mode><RetainUntilDate>{}</RetainUntilDate></Retention>",
-        humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(until))
+        "<Retention xmlns=\"{NAMESPACE}\"><Mode>COMPLIANCE</Mode><RetainUntilDate>{date}</RetainUntilDate></Retention>"
     );
     let mut query = vec![("retention", "")];
     query.extend(version.map(|version| ("versionId", version)));

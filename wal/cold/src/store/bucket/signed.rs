@@ -2,7 +2,7 @@
 //! sends them.
 
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -105,7 +105,21 @@ impl Signed {
 
 /// Parses a date of S3 into Unix milliseconds.
 pub(super) fn milliseconds(date: &str) -> Option<u64> {
-    let time = humantime::parse_rfc3339(date).ok()?;
-    let since = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+    // A lock for ever may end on 9999-12-31, which is beyond the range of jiff's `Timestamp`.
+    let time: jiff::civil::DateTime = date.strip_suffix('Z')?.parse().ok()?;
+    let since = time.duration_since(jiff::civil::date(1970, 1, 1).into());
     since.as_millis().try_into().ok()
+}
+
+#[test]
+fn dates_of_s3_are_read_with_and_without_a_fraction() {
+    for (date, expected) in [
+        ("1970-01-01T00:00:01Z", Some(1_000)),
+        ("2027-01-10T05:00:00.123456789Z", Some(1_799_557_200_123)),
+        ("9999-12-31T23:59:59.000Z", Some(253_402_300_799_000)),
+        ("1969-12-31T00:00:00Z", None),
+        ("2027-01-10T05:00:00+01:00", None),
+    ] {
+        assert_eq!(milliseconds(date), expected, "{date}");
+    }
 }
