@@ -84,8 +84,9 @@ fn run_in_a_folder(script: &str) -> Output {
     fs::create_dir(folder.path().join("target")).expect("the folder is empty");
     let built = folder.path().join("target/release");
     std::os::unix::fs::symlink(root().join("tools/tests/pages/bin"), built).expect("it is new");
+    // The limit only ends a script that hangs. The longest one loads four million transfers with an unoptimized build.
     Command::new("timeout")
-        .args(["--kill-after=10", "500"])
+        .args(["--kill-after=10", "1000"])
         .args(if has_namespaces() { &ALONE[..] } else { &[] })
         .args(["bash", "-c", script])
         .current_dir(folder.path())
