@@ -105,8 +105,9 @@ impl Signed {
 
 /// Parses a date of S3 into Unix milliseconds.
 pub(super) fn milliseconds(date: &str) -> Option<u64> {
+    let utc = date.strip_suffix('Z').or(date.strip_suffix("+00:00"))?;
     // A lock for ever may end on 9999-12-31, which is beyond the range of jiff's `Timestamp`.
-    let time: jiff::civil::DateTime = date.strip_suffix('Z')?.parse().ok()?;
+    let time: jiff::civil::DateTime = utc.parse().ok()?;
     let since = time.duration_since(jiff::civil::date(1970, 1, 1).into());
     since.as_millis().try_into().ok()
 }
@@ -115,6 +116,7 @@ pub(super) fn milliseconds(date: &str) -> Option<u64> {
 fn dates_of_s3_are_read_with_and_without_a_fraction() {
     for (date, expected) in [
         ("1970-01-01T00:00:01Z", Some(1_000)),
+        ("1970-01-01T00:00:01+00:00", Some(1_000)),
         ("2027-01-10T05:00:00.123456789Z", Some(1_799_557_200_123)),
         ("9999-12-31T23:59:59.000Z", Some(253_402_300_799_000)),
         ("1969-12-31T00:00:00Z", None),
