@@ -12,7 +12,7 @@ use engine::GroupId;
 use machine::levels::LEVEL_MIN;
 use serde_json::Value;
 
-use crate::processes::{eventually, files_below, until};
+use crate::processes::{eventually, files_below, objects_below, until};
 use crate::rules::border::has_bytes;
 use fixture::Fixture;
 
@@ -190,11 +190,11 @@ fn a_log_archive_keeps_its_entries_without_an_erased_text_of_level_6() {
 /// Gives a store to a cluster that has blanked an entry, and checks the backup in that store.
 fn add_the_store(fixture: &mut Fixture) {
     let restore_points = fixture.cluster.path("store/v2/moments");
-    let earlier = files_below(&restore_points);
+    let earlier = objects_below(&restore_points);
     fixture.start_all("--cold @store --take-over");
     // The backup begins with a snapshot, and cannot restore a transfer that is booked before that.
     until("the store has a new restore point", || {
-        (files_below(&restore_points).iter()).any(|path| !earlier.contains(path))
+        (objects_below(&restore_points).iter()).any(|path| !earlier.contains(path))
     });
     let written = fixture.write_on();
     fixture.check_restore(Some(written), "");

@@ -18,7 +18,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::cluster::Cluster;
 use crate::processes::{
-    CLUSTER, SetOnDrop, eventually, files_below, large_transfers, outcome, until,
+    CLUSTER, SetOnDrop, eventually, large_transfers, objects_below, outcome, until,
 };
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_quorate");
@@ -150,7 +150,7 @@ fn upgrade_running(older: &Path, codec: &str) {
 fn await_progress(cluster: &Cluster, rounds: &AtomicU64) {
     let newest_segment = |group: u64| {
         let folder = cluster.path(&format!("store/v1/{group:016x}/segments"));
-        files_below(&folder).pop()
+        objects_below(&folder).pop()
     };
     for _ in 0..2 {
         let (round, segments) = (

@@ -245,6 +245,14 @@ pub(crate) fn files_below(folder: &Path) -> Vec<PathBuf> {
     all
 }
 
+/// Lists the files like `files_below`, without the temporary files of a folder store. Those have `#` in their names, and
+/// are not objects yet: they may be incomplete, and a killed node never publishes them.
+pub(crate) fn objects_below(folder: &Path) -> Vec<PathBuf> {
+    let mut paths = files_below(folder);
+    paths.retain(|path| !path.to_string_lossy().contains('#'));
+    paths
+}
+
 /// Lists the finished files in the archive of a node's first core whose names begin with `kind`.
 pub(crate) fn archive_files(folder: &Path, kind: &str) -> Vec<PathBuf> {
     let mut paths = files_below(&folder.join("core-000/archive"));

@@ -23,7 +23,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::cluster::{Cluster, Log, Node};
 use crate::ports::free_nodes;
 use crate::processes::{
-    CHAPTER_ROWS, CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below,
+    CHAPTER_ROWS, CLUSTER, client, copy, create_accounts, create_transfers, credits, objects_below,
     transfers, until,
 };
 use crate::shell::{Shell, trouble};
@@ -95,9 +95,9 @@ impl Site {
         time
     }
 
-    /// Returns the inode and the time of the last change of every file below a folder.
+    /// Returns the inode and the time of the last change of every finished file below a folder.
     fn files(&self, folder: &str) -> BTreeMap<PathBuf, (u64, i64)> {
-        let paths = files_below(&self.path(folder)).into_iter();
+        let paths = objects_below(&self.path(folder)).into_iter();
         let found = paths.filter_map(|path| Some((path.metadata().ok()?, path)));
         found
             .map(|(about, path)| (path, (about.ino(), about.mtime_nsec())))
@@ -472,8 +472,7 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     site.pay(1, 10);
     site.pay(11, 20);
     site.old.kill(0);
-    let mut restore_points = site.files("store/v2/moments").into_keys();
-    let newest = restore_points.find(|path| !path.to_string_lossy().contains('#'));
+    let newest = site.files("store/v2/moments").into_keys().next();
     fs::write(newest.unwrap(), "damage").unwrap();
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
     let printed = site.refused(&restore, &["E6209", "the newest restore point", "damaged"]);

@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
 use crate::cluster::{Cluster, EVICTING};
 use crate::http::client::Http;
-use crate::processes::{CHAPTER_ROWS, copy, files_below, results_of, until};
+use crate::processes::{CHAPTER_ROWS, copy, objects_below, results_of, until};
 use crate::shell::Shell;
 
 const BATCH: u128 = 8_000;
@@ -511,7 +511,7 @@ fn check_store(cluster: &Cluster) {
             .contains(&format!("/chapters/{0:012x}/{0:020}-0-", 0))
     };
     assert_eq!(
-        files_below(&cluster.path("cold"))
+        objects_below(&cluster.path("cold"))
             .iter()
             .filter(is_first_chapter)
             .count(),
@@ -562,7 +562,7 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
     check_store(&cluster);
     // The restores must rebuild the shared chapter from the old group's log.
     cluster.kill(0);
-    std::fs::remove_file(&files_below(&cluster.path("cold/v2/0000000000000000/chapters"))[0])
+    std::fs::remove_file(&objects_below(&cluster.path("cold/v2/0000000000000000/chapters"))[0])
         .expect("it is ours");
     let (store, keys) = (
         format!("file://{}", cluster.path("cold").display()),

@@ -16,7 +16,7 @@ use super::interfaces::{Interface, list};
 use super::model::{EUROS, row_of};
 use super::{Bank, Buckets, details, faults};
 use crate::ports::free_address;
-use crate::processes::{KillOnDrop, copy, eventually, files_below};
+use crate::processes::{KillOnDrop, copy, eventually, objects_below};
 use crate::shell::Shell;
 
 pub(super) struct Procedure {
@@ -323,7 +323,7 @@ fn lose_objects(bank: &mut Bank) {
     let deployment = &mut bank.deployment;
     let group = Path::new(&deployment.store["file://".len()..]).join("v2/0000000000000000");
     let [chapter, index] =
-        ["chapters", "volumes"].map(|kind| files_below(&group.join(kind)).remove(0));
+        ["chapters", "volumes"].map(|kind| objects_below(&group.join(kind)).remove(0));
     fs::rename(&chapter, deployment.path("replica")).expect("it is ours");
     fs::remove_file(&index).expect("it is ours");
     // A node scrubs the store when it starts, and otherwise only once an hour.

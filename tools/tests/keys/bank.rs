@@ -19,7 +19,7 @@ use crate::cluster::TIMERS;
 use crate::ports::free_address;
 use crate::processes::{
     CHAPTER_ROWS, CLUSTER, PRODUCTION_CHAPTER_ROWS, client, count_found, create_transfers,
-    files_below, large_transfers, outcome, status, until,
+    files_below, large_transfers, objects_below, outcome, status, until,
 };
 use crate::shell::{Shell, words};
 
@@ -211,7 +211,7 @@ impl Bank {
     pub(super) fn has(&self, part: &str) -> bool {
         let is_it =
             |path: &PathBuf| path.extension().is_none() && path.to_string_lossy().contains(part);
-        files_below(self.path()).iter().any(is_it)
+        objects_below(self.path()).iter().any(is_it)
     }
 
     pub(super) fn open_accounts(&self) {
@@ -240,17 +240,19 @@ impl Bank {
         }
     }
 
-    /// Pays until there are files of all kinds.
+    /// Pays until there are files of all kinds, and waits until the backup has the first payments.
     pub(super) fn fill(&mut self) {
         self.open_accounts();
+        self.pay();
+        let paid = SystemClock.wall();
         until("there is a sealed segment", || {
             self.pay();
             self.transfers > 2 * CHAPTER_ROWS && (self.has("/sealed-") || self.has("/segments/"))
         });
         until("it is stored", || {
-            ["/manifest-", "/chapter-", "/manifest/", "/moments/"]
-                .iter()
-                .all(|it| self.has(it))
+            let kinds = ["/manifest-", "/chapter-", "/manifest/"];
+            kinds.iter().all(|it| self.has(it))
+                && self.status()["beside"]["backup"]["newest_ns"].as_u64() >= Some(paid)
         });
     }
 

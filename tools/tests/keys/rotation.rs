@@ -5,8 +5,8 @@ use std::fs;
 
 use cold::kinds::{Content, Kind};
 
-use super::bank::{Bank, files};
-use crate::processes::{KillOnDrop, until};
+use super::bank::Bank;
+use crate::processes::{KillOnDrop, objects_below, until};
 
 /// Returns a name or a pattern in which each number or placeholder is a `#`.
 fn shape(text: &str) -> String {
@@ -20,9 +20,9 @@ fn shape(text: &str) -> String {
 /// found.
 fn kinds_in_store(bank: &Bank) -> BTreeSet<Kind> {
     let (store, mut kinds) = (bank.path().join("cold"), BTreeSet::new());
-    // A killed node may leave a temporary file, with `#` in its name, which is not an object yet.
-    for (path, bytes) in files(&store).iter().filter(|(path, _)| !path.contains('#')) {
-        let name = &path[store.as_os_str().len() + 1..];
+    for path in objects_below(&store) {
+        let name = &path.to_string_lossy()[store.as_os_str().len() + 1..];
+        let bytes = bank.read(&format!("cold/{name}"));
         let row = Kind::of(name).expect(name).row();
         let pattern = row.place.to_owned() + row.rest;
         let patterns = [
@@ -31,7 +31,7 @@ fn kinds_in_store(bank: &Bank) -> BTreeSet<Kind> {
         ]
         .map(|it| it.map(shape));
         assert!(patterns.contains(&Some(shape(name))), "{name}");
-        let has_key = cold::object::read_head(bytes).is_ok_and(|head| head.key.is_some());
+        let has_key = cold::object::read_head(&bytes).is_ok_and(|head| head.key.is_some());
         assert_eq!(has_key, row.content == Content::Ledger, "{name}");
         kinds.insert(row.kind);
     }
