@@ -23,8 +23,8 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::cluster::{Cluster, Log, Node};
 use crate::ports::free_nodes;
 use crate::processes::{
-    CHAPTER_ROWS, CLUSTER, client, copy, create_accounts, create_transfers, credits, objects_below,
-    transfers, until,
+    CHAPTER_ROWS, CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below,
+    objects_below, transfers, until,
 };
 use crate::shell::{Shell, trouble};
 
@@ -95,9 +95,9 @@ impl Site {
         time
     }
 
-    /// Returns the inode and the time of the last change of every finished file below a folder.
+    /// Returns the inode and the time of the last change of every file below a folder.
     fn files(&self, folder: &str) -> BTreeMap<PathBuf, (u64, i64)> {
-        let paths = objects_below(&self.path(folder)).into_iter();
+        let paths = files_below(&self.path(folder)).into_iter();
         let found = paths.filter_map(|path| Some((path.metadata().ok()?, path)));
         found
             .map(|(about, path)| (path, (about.ino(), about.mtime_nsec())))
@@ -306,16 +306,14 @@ fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_
 fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
     let mut site = Site::new(false);
     let (early, nodes) = (site.pay(1, 10), free_nodes(1, 1));
-    let before = site.files("store");
+    let before = objects_below(&site.path("store"));
     let late = site.pay(11, 20);
     site.old.kill(0);
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
     // Only the replay finds this damage, after the restore has begun to write the data folder.
-    let mut newer = site.files("store");
-    newer.retain(|path, _| {
-        !before.contains_key(path) && path.to_string_lossy().contains("/segments/")
-    });
-    for path in newer.keys() {
+    let mut newer = objects_below(&site.path("store"));
+    newer.retain(|path| !before.contains(path) && path.to_string_lossy().contains("/segments/"));
+    for path in &newer {
         let mut bytes = fs::read(path).unwrap();
         *bytes.iter_mut().nth_back(9).unwrap() ^= 1;
         fs::write(path, bytes).unwrap();
@@ -472,8 +470,8 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     site.pay(1, 10);
     site.pay(11, 20);
     site.old.kill(0);
-    let newest = site.files("store/v2/moments").into_keys().next();
-    fs::write(newest.unwrap(), "damage").unwrap();
+    let newest = objects_below(&site.path("store/v2/moments")).remove(0);
+    fs::write(newest, "damage").unwrap();
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
     let printed = site.refused(&restore, &["E6209", "the newest restore point", "damaged"]);
     assert!(!site.path("new").exists());
